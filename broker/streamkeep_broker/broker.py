@@ -7,9 +7,10 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 
 from streamkeep_broker.broker_services import BrokerServices
-from streamkeep_broker.log.background.heavy_work import HeavyWork
+from streamkeep_broker.log.background.heavy_work import HeavyWork, WorkOnThread
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import STOP_TIMEOUT_PER_LOG_S, STOP_TIMEOUT_S, LogManager
 from streamkeep_broker.metadata.remembering import Remembering
@@ -20,6 +21,9 @@ from streamkeep_broker.replication.catching_up import CatchingUp
 from streamkeep_broker.replication.leaving import Leaving
 from streamkeep_broker.replication.replicas import Replicas
 from streamkeep_broker.services.budget import Budget
+from streamkeep_broker.services.tier import TierService
+from streamkeep_broker.tier.tiers import Tiers
+from streamkeep_broker.tier_metrics import watch_tiers
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.coordinators import CoordinatorAddresses
 from streamkeep_common.errors import ShuttingDownError
@@ -27,6 +31,7 @@ from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL, ImageD
 from streamkeep_common.image.features import JOURNAL_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.seams import Clock, Disk, Listener, Network, Service, Workers
+from streamkeep_common.seams.bucket import Bucket, BucketOpener
 from streamkeep_common.seams.running_time import RunningClock
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics
@@ -53,7 +58,7 @@ class Broker:
 
     `on_failure` is called with any fatal error, for example if another process has the same broker id, the
     log directories belong to another cluster, or the cluster's feature level is not supported. `origins`
-    records where each non-default setting came from.
+    records where each non-default setting came from. `open_bucket` replaces the real object stores.
     """
 
     _had_extra_stop = False
@@ -71,6 +76,7 @@ class Broker:
         on_failure: Callable[[Exception], None],
         origins: Mapping[str, Origin] | None = None,
         heavy_work: HeavyWork | None = None,
+        open_bucket: BucketOpener | None = None,
     ) -> None:
         self.settings, self._origins = settings, origins or {}
         self._clock, self._rng, self._network, self._on_failure = clock, rng, network, on_failure
@@ -97,6 +103,7 @@ class Broker:
         self._running_clock = RunningClock(clock, self._sample_load)
         self._assemble_metadata()
         self._assemble_replication()
+        self._assemble_tiers(open_bucket or partial(_open_real_bucket, settings), WorkOnThread(disk, workers))
         self._assemble_services(metrics, disk, workers)
 
     def _assemble_metadata(self) -> None:
@@ -145,6 +152,19 @@ class Broker:
             image=lambda: self.watch.image,
             image_moves=self._image_moves,
             catch_up_s=self.settings.stop_catch_up_ms / 1000,
+        )
+
+    def _assemble_tiers(self, open_bucket: BucketOpener, on_thread: HeavyWork) -> None:
+        self.tiers = self.partitions.tiers = Tiers(
+            settings=self.settings,
+            logs=self.logs,
+            coordinator=self.session,
+            image=lambda: self.watch.image,
+            open_bucket=open_bucket,
+            on_thread=on_thread,
+            clock=self._clock,
+            rng=self._rng,
+            on_failure=self._on_failure,
         )
 
     def _assemble_services(self, metrics: Metrics, disk: Disk, workers: Workers) -> None:
@@ -204,6 +224,7 @@ class Broker:
         self.metrics.replicas.watch(self.partitions, self.replicas.following)
         self.logs.on_flush = self.metrics.flushed
         self.metrics.watch_heavy_work(self.logs.cleaner, self.logs.scrubber)
+        watch_tiers(self._registry, self.tiers)
 
     @property
     def address(self) -> str:
@@ -223,6 +244,7 @@ class Broker:
             self._access.start()
             self._started.push_async_callback(self._access.stop)
             services = self._services.guarded(
+                TierService(self.tiers, self.partitions).service(),
                 settings_service(BROKER_SETTINGS, self.settings, self._origins),
                 readiness(lambda: self.is_ready),
             )
@@ -254,6 +276,7 @@ class Broker:
         await self.logs.start()
         self._started.push_async_callback(self.logs.stop)
         self._started.push_async_callback(self._remembering.stop)
+        self._started.push_async_callback(self.tiers.stop)
 
     @property
     def is_ready(self) -> bool:
@@ -400,5 +423,12 @@ class Broker:
             self._catching_up.image_changed(delta)
             self.metrics.replicas.image_changed(delta, self.settings.id)
         self._services.image_changed(delta)
+        self.tiers.image_changed(delta.before, delta.after)
         if self.session.fenced:
             self.session.report()
+
+
+def _open_real_bucket(settings: BrokerSettings, url: str) -> Bucket:
+    from streamkeep_common.seams.buckets.opening import open_bucket  # lazy, to save memory
+
+    return open_bucket(url, options=settings.tier_options, credentials=settings.tier_credentials)

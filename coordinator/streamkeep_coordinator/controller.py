@@ -63,6 +63,10 @@ class Controller:
         """The committed cluster metadata."""
         return self._images.committed
 
+    def now_ms(self) -> int:
+        """Return the time for commands that record when they took effect."""
+        return self._clock.now_ms()
+
     def exclusion(self) -> StreamkeepError | None:
         """Return an error if this coordinator has not joined a cluster or was removed, and None otherwise."""
         if not self._consensus.is_initialized:

@@ -274,6 +274,7 @@ class Coordinator:
             partitions=settings.default_partitions,
             replication_factor=settings.default_replication_factor,
             min_insync_replicas=settings.default_min_insync_replicas,
+            is_tiered=settings.default_tier == "on",
         )
         return [
             MetadataService(images, controller, quorum.driver, describer).service(),

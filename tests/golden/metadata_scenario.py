@@ -244,7 +244,9 @@ class Scenario:
 
     def delete(self, names: list[str], options: Options) -> list[str]:
         ids = [topic_id_of(options["id"])] if "id" in options else []
-        return self.commit(delete_topics(self.image, DeleteTopicsRequest(names=names, topic_ids=ids)))
+        return self.commit(
+            delete_topics(self.image, DeleteTopicsRequest(names=names, topic_ids=ids), now_ms=1)
+        )
 
     def grow(self, names: list[str], options: Options) -> list[str]:
         items = [PartitionCount(name=name, partitions=int(options["partitions"])) for name in names]

@@ -63,7 +63,7 @@ def _topic_command(step: Step, at: int) -> Command[object]:
     if kind == "upgrade":
         return partial(upgrade_features, request=UpgradeFeaturesRequest())
     if kind == "delete":
-        return partial(delete_topics, request=DeleteTopicsRequest(names=[name]))
+        return partial(delete_topics, request=DeleteTopicsRequest(names=[name]), now_ms=1)
     if kind == "grow":
         item = PartitionCount(name=name, partitions=two + three)
         return partial(create.add_partitions, request=AddPartitionsRequest(topics=[item]))

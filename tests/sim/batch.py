@@ -20,6 +20,7 @@ from tests.sim.registry import story as registry_story
 from tests.sim.replication import report as replication_report
 from tests.sim.replication import story as replication_story
 from tests.sim.seed_run import Result, SeedFailedError
+from tests.sim.tiers import story as tiers_story
 from tests.sim.transactions import story as transactions_story
 
 
@@ -46,6 +47,7 @@ WORLDS = {
     "registry": SimulatedWorld(registry_story.run_seed, registry_story.REQUIRED),
     "replication": SimulatedWorld(replication_story.run_seed, replication_report.REQUIRED),
     "restores": SimulatedWorld(restores.run_seed, restores.REQUIRED),
+    "tiers": SimulatedWorld(tiers_story.run_seed, tiers_story.REQUIRED),
     "transactions": SimulatedWorld(transactions_story.run_seed, transactions_story.REQUIRED),
 }
 

@@ -162,7 +162,9 @@ class SimBucket:
             self.in_flight += 1
             self._after(travel_s, lambda: self._arrive(apply, lambda it: respond(lost or it, self._delay())))
         try:
-            outcome = await asyncio.wait_for(answer, PUT_TIMEOUT_S if kind == "put" else READ_TIMEOUT_S)
+            # Python 3.11's wait_for would swallow a cancellation that arrives together with the answer.
+            async with asyncio.timeout(PUT_TIMEOUT_S if kind == "put" else READ_TIMEOUT_S):
+                outcome = await answer
         except TimeoutError:
             raise failure("timed out") from None
         if isinstance(outcome, BucketError):

@@ -30,11 +30,11 @@ class Machine:
         self.workers = SimWorkers(simulation.rng(f"{name}/{incarnation}/workers"))
         self.network: SimNetwork = simulation.fabric.join(self.process)
 
-    def server(self, kind, settings, disk, on_failure, metrics=None):
+    def server(self, kind, settings, disk, on_failure, metrics=None, **further):
         """A `Broker` or `Coordinator` on this machine, not started yet."""
         seams = {"clock": self.clock, "rng": self.rng, "network": self.network, "workers": self.workers}
         self.component = kind(
-            settings, disk=disk, metrics=metrics or Metrics(), on_failure=on_failure, **seams
+            settings, disk=disk, metrics=metrics or Metrics(), on_failure=on_failure, **seams, **further
         )
         return self.component
 

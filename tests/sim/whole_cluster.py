@@ -88,6 +88,8 @@ class WholeCluster:
         self.failures: list[Exception] = []
         self.metrics: dict[int, Metrics] = {}
         """Of each broker's last incarnation."""
+        self.broker_seams: dict[str, object] = {}
+        """Further arguments for each `Broker`, such as `open_bucket`."""
         self._broker_settings = broker_settings or {}
         self._coordinator_settings = coordinator_settings or {}
         self._client_machine = simulation.machine(f"{prefix}client")
@@ -148,7 +150,9 @@ class WholeCluster:
         metrics = self.metrics[number] = Metrics()
 
         def make() -> Broker:
-            return machine.server(Broker, settings, host.disk, self.failures.append, metrics)
+            return machine.server(
+                Broker, settings, host.disk, self.failures.append, metrics, **self.broker_seams
+            )
 
         return machine.spawn(machine.process.call(make).start())
 

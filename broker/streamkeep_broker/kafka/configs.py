@@ -28,7 +28,7 @@ _DEFAULTS: Final = TOPIC_SETTINGS.defaults()
 
 _LAGS: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms")
 
-_FIXED_CONFIGS: Final = {"compression.type": "producer", "remote.storage.enable": "false"}
+_FIXED_CONFIGS: Final = {"compression.type": "producer"}
 """The ignored configs that tools read even if they were never set, each with the value that is in effect."""
 
 

@@ -63,8 +63,6 @@ IGNORED_CONFIGS: Final = {
     "follower.replication.throttled.replicas": _REPLICAS,
     "internal.segment.bytes": _number(ConfigType.INT, -_MAX_INT - 1),
     "leader.replication.throttled.replicas": _REPLICAS,
-    "local.retention.bytes": _number(ConfigType.LONG, -2),
-    "local.retention.ms": _number(ConfigType.LONG, -2),
     "message.downconversion.enable": _BOOLEAN,
     "message.format.version": _matching(
         ConfigType.STRING, r"[0-9]+(\.[0-9]+){1,3}(-IV[0-9]+)?", "a Kafka version such as 3.0-IV1"
@@ -73,9 +71,6 @@ IGNORED_CONFIGS: Final = {
     "preallocate": _BOOLEAN,
     "remote.log.copy.disable": _BOOLEAN,
     "remote.log.delete.on.disable": _BOOLEAN,
-    "remote.storage.enable": _matching(
-        ConfigType.BOOLEAN, "(?i)false", "false, because Streamkeep has no tiered storage"
-    ),
     "segment.index.bytes": _number(ConfigType.INT, 4),
     "segment.jitter.ms": _number(ConfigType.LONG, 0),
 }

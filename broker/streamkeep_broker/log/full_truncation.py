@@ -9,6 +9,7 @@ records.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
@@ -22,6 +23,7 @@ from streamkeep_broker.log.segment.files import (
     LOG_SUFFIX,
     REPLACE_NAME,
     SEGMENT_SUFFIXES,
+    SNAPSHOT_SUFFIX,
     UnreadableFileError,
     offset_of,
     offset_path,
@@ -33,12 +35,14 @@ _MAX_OFFSET = 2**63 - 1
 _OF_ALL = (LEADER_EPOCHS_NAME, REPLACE_NAME, COMPACTION_NAME, COPIED_COMPACTION_NAME, INCOMPLETE_NAME)
 
 
-def order_full_truncation(disk: Disk, directory: Path, offset: int) -> None:
+def order_full_truncation(disk: Disk, directory: Path, offset: int, snapshot: bytes = b"") -> None:
     """Write an intent file that tells log recovery to empty this log and restart it at `offset`.
 
-    Raises OSError.
+    The file also carries the producer snapshot of that offset, if there is one, so that a crash leaves both
+    or neither. Raises OSError.
     """
-    disk.write_file(directory / FULL_TRUNCATION_NAME, seal([str(offset)]))
+    lines = [str(offset), snapshot.hex()] if snapshot else [str(offset)]
+    disk.write_file(directory / FULL_TRUNCATION_NAME, seal(lines))
 
 
 def finish_full_truncation(disk: Disk, directory: Path) -> None:
@@ -52,21 +56,23 @@ def finish_full_truncation(disk: Disk, directory: Path) -> None:
     for name in disk.list_directory(directory):
         if _is_of_log(name):
             disk.remove_file(directory / name)
-    path = offset_path(directory, _ordered_offset(disk, order), LOG_SUFFIX)
-    disk.open(path, create=True).close()
+    offset, snapshot = _ordered(disk, order)
+    if snapshot:
+        disk.write_file(offset_path(directory, offset, SNAPSHOT_SUFFIX), snapshot)
+    disk.open(offset_path(directory, offset, LOG_SUFFIX), create=True).close()
     disk.sync_directory(directory)
     disk.remove_file(order)
     disk.sync_directory(directory)
 
 
-def _ordered_offset(disk: Disk, order: Path) -> int:
-    """Read a log's new start offset from the intent file at `order`, or return 0 if that file is corrupt."""
+def _ordered(disk: Disk, order: Path) -> tuple[int, bytes]:
+    """Read a log's new start offset and producer snapshot from the intent file. A corrupt file gives 0."""
     # The file is written before the log is emptied, so that recovery can finish the job after a crash.
-    try:
-        (text,) = unseal(read_beside(disk, order))
-    except (BrokenSealError, UnreadableFileError, ValueError):
-        return 0
-    return min(int(text), _MAX_OFFSET) if text.isascii() and text.isdecimal() else 0
+    with suppress(BrokenSealError, UnreadableFileError, ValueError):
+        text, *snapshot = unseal(read_beside(disk, order))
+        if text.isascii() and text.isdecimal():
+            return min(int(text), _MAX_OFFSET), bytes.fromhex("".join(snapshot))
+    return 0, b""
 
 
 def _is_of_log(name: str) -> bool:

@@ -70,9 +70,11 @@ class LogRebuilder:
             log_dir, log, partial(self._truncate, log_dir, log, offset, keeps_copied=keeps_copied)
         )
 
-    async def truncate_fully(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+    async def truncate_fully(
+        self, log_dir: OpenDirectory, log: PartitionLog, offset: int, snapshot: bytes = b""
+    ) -> None:
         """Discard the whole log and restart it, empty, at `offset`. See `LogManager.truncate_fully`."""
-        await self._carry_out(log_dir, log, partial(self._truncate_fully, log_dir, log, offset))
+        await self._carry_out(log_dir, log, partial(self._truncate_fully, log_dir, log, offset, snapshot))
 
     async def record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
         """Durably record that a mirror topic's log has done the truncation required in `leader_epoch`."""
@@ -184,11 +186,15 @@ class LogRebuilder:
                 raise CorruptLogError(f"{log.path} cannot be read: {error}") from error
             raise log_dir.write_failed(error) from error
 
-    async def _truncate_fully(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+    async def _truncate_fully(
+        self, log_dir: OpenDirectory, log: PartitionLog, offset: int, snapshot: bytes = b""
+    ) -> None:
         if offset < log.log_start_offset:
             await self._sync_names(log_dir, log)
         lowered = Checkpoint(min(log.log_start_offset, offset), 0, 0)
-        await self._rebuild(log_dir, log, lowered, partial(_order_full_truncation, self._disk, log, offset))
+        await self._rebuild(
+            log_dir, log, lowered, partial(_order_full_truncation, self._disk, log, offset, snapshot)
+        )
 
     async def _record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
         try:
@@ -294,8 +300,8 @@ def _truncate_segments(disk: Disk, log: PartitionLog, cut: TruncationPoint) -> N
     truncate_segments(disk, log.segments, cut, synced_end_offset=log.synced_end_offset)
 
 
-def _order_full_truncation(disk: Disk, log: PartitionLog, offset: int) -> None:
-    order_full_truncation(disk, log.path, offset)
+def _order_full_truncation(disk: Disk, log: PartitionLog, offset: int, snapshot: bytes) -> None:
+    order_full_truncation(disk, log.path, offset, snapshot)
 
 
 def _quarantine_files(disk: Disk, log_dir: OpenDirectory, log: PartitionLog) -> None:

@@ -117,10 +117,10 @@ class LogManager:
         self._logs = OpenLogs(disk, self._files)
         self.journals = JournalSetup(disk=disk, rng=rng, size_bytes=settings.journal_bytes)
         self._upkeep: LogMaintenance | None = None
-        self._heavy_work = heavy_work or WorkOnThread(disk, workers)
+        self.heavy_work = heavy_work or WorkOnThread(disk, workers)
         self.retention_clock = expiry = RetentionClock(clock)
-        self.cleaner = Cleaner(self, self._heavy_work, clock=clock, retention_clock=expiry, settings=settings)
-        self.scrubber = Scrubber(self, self._heavy_work, clock=clock, rng=rng, settings=settings)
+        self.cleaner = Cleaner(self, self.heavy_work, clock=clock, retention_clock=expiry, settings=settings)
+        self.scrubber = Scrubber(self, self.heavy_work, clock=clock, rng=rng, settings=settings)
         self.producer_limit = ProducerLimit(self._logs, limit=settings.max_producer_ids, now_ms=expiry.now_ms)
         self._rebuilder = LogRebuilder(disk=disk, clock=clock, recover=self._logs.recover)
 
@@ -177,7 +177,7 @@ class LogManager:
         start.
         """
         await asyncio.gather(self.cleaner.stop(), self.scrubber.stop())
-        await self._heavy_work.close()
+        await self.heavy_work.close()
         if self._upkeep is not None:
             await self._upkeep.stop()
         await self._rebuilder.stop()
@@ -404,12 +404,12 @@ class LogManager:
             self._logs.open_directory_of(log), log, offset, keeps_copied=keeps_copied
         )
 
-    async def truncate_fully(self, log: PartitionLog, offset: int) -> None:
-        """Discard the whole log and restart it, empty, at `offset`.
+    async def truncate_fully(self, log: PartitionLog, offset: int, *, snapshot: bytes = b"") -> None:
+        """Discard the whole log and restart it, empty, at `offset`, with that offset's producer snapshot.
 
         The change is atomic across a power failure. Raises StorageFailedError or DiskFullError.
         """
-        await self._rebuilder.truncate_fully(self._logs.open_directory_of(log), log, offset)
+        await self._rebuilder.truncate_fully(self._logs.open_directory_of(log), log, offset, snapshot)
 
     async def record_cut(self, log: PartitionLog, leader_epoch: int) -> None:
         """Durably record that a mirror's log has applied every *cut* up to this leader epoch.
@@ -454,7 +454,7 @@ class LogManager:
         `to_offset`.
         """
         return await hash_last_values(
-            self._heavy_work, log, from_offset, to_offset, map_bytes=self._settings.compaction_map_bytes
+            self.heavy_work, log, from_offset, to_offset, map_bytes=self._settings.compaction_map_bytes
         )
 
     def store_log_start(self, log: PartitionLog) -> None:

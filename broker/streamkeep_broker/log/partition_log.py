@@ -39,7 +39,11 @@ from streamkeep_broker.log.segment.files import (
     LEADER_EPOCHS_NAME,
     LOG_SUFFIX,
     OUT_OF_SPACE,
+    SNAPSHOT_SUFFIX,
     Files,
+    UnreadableFileError,
+    offset_path,
+    read_beside,
     write_unsynced,
 )
 from streamkeep_broker.log.segment.recent_frames import RecentFrames
@@ -189,6 +193,7 @@ class PartitionLog:
         "_unflushed",
         "_unflushed_offset",
         "_worker",
+        "backed_up_offset",
         "cleaning",
         "compacted",
         "compaction_limit",
@@ -197,6 +202,7 @@ class PartitionLog:
         "high_watermark",
         "is_disk_behind",
         "is_mirror",
+        "keeps_segments",
         "leader_epochs",
         "log_end_offset",
         "log_start_offset",
@@ -209,6 +215,7 @@ class PartitionLog:
         "skipped_offsets",
         "stored_start_offset",
         "synced_end_offset",
+        "tiered",
         "topic",
         "topic_id",
         "unflushed_bytes",
@@ -220,6 +227,7 @@ class PartitionLog:
     path: Path
     settings: TopicSettings
     log_start_offset: int
+    """The first readable offset on this disk. Clients must be told `start_offset` instead."""
     stored_start_offset: int
     """The log start offset that recovery would find after a crash."""
     high_watermark: int
@@ -247,6 +255,12 @@ class PartitionLog:
     """
     skipped_offsets: range
     """The offsets that the latest failover from another cluster left unused. Empty batches fill them."""
+    tiered: range | None
+    """The offsets that are read from the bucket once they have left the disk, or None without such a tier."""
+    keeps_segments: bool
+    """Whether the retention limits are left to tiered storage, or suspended for a backup."""
+    backed_up_offset: int | None
+    """For a topic that is uploaded, the offset below which the log may be compacted."""
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -288,6 +302,8 @@ class PartitionLog:
         self.is_mirror = False
         self.compaction_limit = 0
         self.skipped_offsets = range(0)
+        self.tiered = self.backed_up_offset = None
+        self.keeps_segments = False
         self.is_disk_behind = is_disk_behind
         self._disk = disk
         self._files = files
@@ -339,6 +355,14 @@ class PartitionLog:
     def key(self) -> Key:
         """The topic id and partition number, which identify the log across the cluster."""
         return self.topic_id, self.partition
+
+    @property
+    def start_offset(self) -> int:
+        """The partition's first readable offset, which may be in the bucket."""
+        tiered = self.tiered
+        if tiered is None:
+            return self.log_start_offset
+        return tiered.start if tiered else max(tiered.start, self.log_start_offset)
 
     @property
     def last_stable_offset(self) -> int:
@@ -476,6 +500,14 @@ class PartitionLog:
         return await self._read_with_retry(
             self.log_start_offset, lambda: find_max_timestamp(self._reader, self._view(committed=committed))
         )
+
+    async def read_snapshot(self, offset: int) -> bytes:
+        """Return the producer snapshot of a segment's base offset, or nothing if there is no such file."""
+        path = offset_path(self.path, offset, SNAPSHOT_SUFFIX)
+        try:
+            return await self.run(partial(read_beside, self._disk, path))
+        except (FileNotFoundError, UnreadableFileError):
+            return b""
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run blocking work on the worker thread that reads log data which is not in the page cache."""
@@ -726,11 +758,11 @@ class PartitionLog:
         offset.
         """
         count = 0
-        retains = retains and self.settings.deletes and not self.is_mirror
+        retains = retains and self.settings.deletes and not self.is_mirror and not self.keeps_segments
         if not self._defects and not self._refused and not self.cleaning.is_swapping:
             count = count_unneeded(
                 self._segments.all,
-                self._retained_since_ms,
+                self.retained_since_ms,
                 now_ms=now_ms,
                 log_start_offset=self.log_start_offset,
                 high_watermark=self._removable_end,
@@ -754,7 +786,7 @@ class PartitionLog:
         is_journaled = self.synced_end_offset < self.flushed_end_offset
         return min(self.high_watermark, self.synced_end_offset) if is_journaled else self.high_watermark
 
-    def _retained_since_ms(self, number: int) -> int:
+    def retained_since_ms(self, number: int) -> int:
         """Return the time from which retention measures the age of the segment at index `number`.
 
         This is normally the segment's greatest timestamp. A mirror topic fills gaps in its offsets with empty

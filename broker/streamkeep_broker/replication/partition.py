@@ -12,13 +12,17 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
+from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.read import LogSlice, ReadCursor
 from streamkeep_broker.mirroring.state import PartitionMirror
 from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
-from streamkeep_broker.replication.positions import check_position, check_watermark_known
+from streamkeep_broker.replication.positions import check_last_read, check_position, check_watermark_known
+from streamkeep_broker.tier.downloads import NotReadyError
+from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_common.errors import (
     FencedLeaderEpochError,
     InternalTopicError,
@@ -31,6 +35,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import BrokerImage, PartitionImage
 from streamkeep_common.mirroring import read_only_error
 from streamkeep_common.records.check import ConvertedRecords
+from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.seams import Clock
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
@@ -103,6 +108,8 @@ class Partition:
     """Whether only brokers may write to the partition."""
     mirror: PartitionMirror | None = None
     """The partition's mirroring state, or None if its topic has never been a mirror or read-only."""
+    tier: PartitionTier | None = None
+    """The partition's records in the bucket, or None if its topic has never been tiered."""
 
     def __init__(
         self,
@@ -483,6 +490,40 @@ class Partition:
         """Raise OffsetOutOfRangeError if a consumer's offset is outside the log or was truncated."""
         check_position(self.log, offset, last_read_epoch, leader_epoch=self.leader_epoch)
 
+    async def read(
+        self, offset: int, *, max_bytes: int, end_offset: int, cursor: ReadCursor, last_read_epoch: int = 0
+    ) -> tuple[LogSlice, AbortedRanges]:
+        """Like `PartitionLog.read_with_aborted`, but also read what is only in the bucket.
+
+        This never waits for the bucket: the result is empty, and the readers are told when to try again.
+        `last_read_epoch` is as for `check_position`, which cannot check it for an offset in the bucket.
+        """
+        log = self.log
+        if offset >= log.log_start_offset:
+            try:
+                return await log.read_with_aborted(
+                    offset, max_bytes=max_bytes, end_offset=end_offset, cursor=cursor
+                )
+            except OffsetOutOfRangeError:
+                if offset >= log.log_start_offset:  # otherwise its segment was released during the read
+                    raise
+        self.check_position(offset, 0)
+        assert self.tier is not None, "only a tier starts below the log"
+        try:
+            if last_read_epoch:
+                check_last_read(
+                    self.name, self.tier.known_epoch_end, offset, last_read_epoch, self.leader_epoch
+                )
+            return self.tier.read(offset, max_bytes=max_bytes, end_offset=end_offset)
+        except NotReadyError:
+            return LogSlice(b"", offset), ()
+
+    async def epoch_end(self, leader_epoch: int) -> EpochEnd:
+        """Like `PartitionLog.epoch_end`, but also know the epochs of what is only in the bucket."""
+        return (
+            self.log.epoch_end(leader_epoch) if self.tier is None else await self.tier.epoch_end(leader_epoch)
+        )
+
     @property
     def is_watermark_stale(self) -> bool:
         """Whether this replica is a new leader whose high watermark may be lower than its predecessor's."""
@@ -494,11 +535,18 @@ class Partition:
             check_watermark_known(self.log, self.leadership.epoch_start_offset, self.leader_epoch)
 
     def delete_records(self, before_offset: int) -> None:
-        """Advance the log start offset to `before_offset`, or to the high watermark if `before_offset` is -1.
+        """Advance the log start offset to `before_offset`. Raises like `check_deletion`.
 
-        The log start offset never moves back. Raises OffsetOutOfRangeError for an offset past the high
-        watermark, InternalTopicError for an internal topic, and ReadOnlyTopicError for a topic that is not
-        writable.
+        The log start offset never moves back.
+        """
+        self.advance_log_start(self.check_deletion(before_offset))
+        self._logs.store_log_start(self.log)
+
+    def check_deletion(self, before_offset: int) -> int:
+        """Return the start that a client asks for: `before_offset`, or the high watermark if that is -1.
+
+        Raises OffsetOutOfRangeError for an offset past the high watermark, InternalTopicError for an internal
+        topic, ReadOnlyTopicError for a topic that is not writable, and UnavailableError during a backup.
         """
         self.check_clients_may_write()
         if self.mirror is not None and (self.mirror.is_frozen or self.mirror.is_mirror):
@@ -510,16 +558,30 @@ class Partition:
                 f"records of {self.name} can be deleted up to its high watermark {log.high_watermark}, "
                 f"not to {before_offset}"
             )
-        self.advance_log_start(target)
-        self._logs.store_log_start(log)
+        if self.tier is not None and target > log.start_offset:
+            self.tier.check_may_delete()
+        return target
 
     def advance_log_start(self, offset: int) -> None:
-        """Move the log start forward to `offset`, which must not exceed the high watermark."""
-        if offset > self.log.log_start_offset:
+        """Move the log start forward to `offset`, which must not exceed the high watermark.
+
+        A tiered partition's start moves later, when the quorum has committed it.
+        """
+        if self.tier is not None and (self.tier.serves or (self.tier.is_on and self.tier.is_leased)):
+            self.tier.want_start(offset)
+        elif offset > self.log.log_start_offset:
             self.log.delete_records(offset)
-            if self.leadership is not None:
-                self.leadership.notify_followers()
-            self._readers.notify_moved()
+            self.start_moved()
+
+    def start_moved(self) -> None:
+        """Tell the followers and the readers that the partition's start has moved."""
+        if self.leadership is not None:
+            self.leadership.notify_followers()
+        self._readers.notify_moved()
+
+    def wake_readers(self) -> None:
+        """Tell the readers that a download from the bucket has ended."""
+        self._readers.notify_moved()
 
     def add_reader(self, reader: Reader) -> None:
         """Notify `reader` whenever the high watermark or the log start moves."""

@@ -37,6 +37,8 @@ from streamkeep_broker.replication.replica_logs import ReplicaLogs
 from streamkeep_broker.replication.replica_trouble import Damage
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.replication.strays import remove_strays
+from streamkeep_broker.tier.elections import Takeovers, leaves_gap
+from streamkeep_broker.tier.tiers import Tiers
 from streamkeep_common.errors import (
     InvalidSettingError,
     NotLeaderError,
@@ -75,6 +77,9 @@ class Partitions:
     changes.
     """
 
+    tiers: Tiers | None = None
+    """The broker's tiered storage. Assign it before `begin`."""
+
     def __init__(
         self,
         *,
@@ -102,6 +107,7 @@ class Partitions:
         )
         self._mirrors = MirrorIndex()
         self._cutter = Cutter(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)
+        self._takeovers = Takeovers(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)
         self._image = ClusterImage()
         self._partitions: dict[Key, Partition] = {}
         self._failed: dict[Key, StreamkeepError] = {}
@@ -206,6 +212,9 @@ class Partitions:
         self._image = delta.after
         for topic_id in delta.changed_settings:
             self._change_settings(delta.after.topics[topic_id])
+        for pointer in delta.changed_tiers:
+            if (partition := self._partitions.get((pointer.topic_id, pointer.partition))) is not None:
+                self._update_tier(partition)
         for image in affected_replicas(delta, self._partitions, broker_id=self._broker_id):
             key, is_new_directory = _key(image), has_new_directory(delta, image, self._broker_id)
             has_log = self._logs.get(*key) is not None
@@ -315,7 +324,12 @@ class Partitions:
         if mirror is not None:
             partition.set_mirror(mirror)
         is_cut_due = mirror is not None and self._cutter.is_due(partition.log, mirror)
-        partition.apply(part._replace(leader=0) if is_cut_due else part, hint, brokers=self._image.brokers)
+        self._update_tier(partition)
+        is_takeover_due = not is_cut_due and self._is_takeover_due(partition, part)
+        must_wait = is_cut_due or is_takeover_due
+        partition.apply(part._replace(leader=0) if must_wait else part, hint, brokers=self._image.brokers)
+        if self._takeovers.is_busy(partition.log):
+            return  # `_rehost` is called when it ends
         if trouble.may_be_reset and image.leader and not self._logs.directory_of(partition.log).is_offline:
             self._following.leave(partition, None)
             partition.end_readers(self._not_hosted_here(image))
@@ -326,8 +340,28 @@ class Partitions:
                 self._cutter.begin(partition, mirror.cuts)
         elif image.leader == self._broker_id or hint is None or trouble.must_not_follow:
             self._following.leave(partition, hint)
+            if is_takeover_due and partition.tier is not None:
+                self._takeovers.begin(partition.tier)
         else:
             self._following.follow(partition, image.leader, hint.address)
+
+    def _update_tier(self, partition: Partition) -> None:
+        if self.tiers is not None:
+            partition.tier = self.tiers.update(partition, self._image)
+
+    def _is_takeover_due(self, partition: Partition, image: PartitionImage) -> bool:
+        """Return whether the replica has just been elected, and its log may not continue the bucket's."""
+        tier, log = partition.tier, partition.log
+        is_leading = partition.leads and partition.leader_epoch == image.leader_epoch
+        if tier is None or image.leader != self._broker_id or is_leading:
+            return False
+        if self._takeovers.is_busy(log) or self._takeovers.is_due(tier):
+            return True
+        if tier.serves and tier.is_settled:
+            log.advance_high_watermark(tier.pointer.end_offset)  # only committed records get there
+            if leaves_gap(log, tier.pointer):
+                self._reports.damaged(partition)
+        return False
 
     def _change_settings(self, topic: TopicImage) -> None:
         try:
@@ -339,6 +373,7 @@ class Partitions:
             partition = self._partitions.get(_key(image))
             if partition is not None:
                 partition.change_settings(settings)
+                self._update_tier(partition)
 
     # --- removed replicas ---
 
@@ -367,6 +402,8 @@ class Partitions:
         self._reports.forget(partition)
         partition.resign(error)
         partition.end_readers(error)
+        if self.tiers is not None:
+            self.tiers.forget(key)
         return True
 
     def _orphan_strays(self, delta: ImageDelta) -> None:
@@ -423,6 +460,7 @@ class Partitions:
         """Stop creating new replicas' logs, and cancel mirror truncations and resets of damaged replicas."""
         self._pending_logs.clear()
         await self._cutter.stop()
+        await self._takeovers.stop()
         await self._replica_reset.stop()
 
     def _not_hosted_here(self, image: PartitionImage) -> NotLeaderError:

@@ -6,6 +6,9 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import (
     InvalidRequestError,
@@ -30,18 +33,23 @@ def check_position(log: PartitionLog, offset: int, last_read_epoch: int, *, lead
     not that one. Raises UnknownLeaderEpochError if `last_read_epoch` is newer than `leader_epoch`.
     """
     if last_read_epoch and offset >= log.log_start_offset:
-        _check_last_read(log, offset, last_read_epoch, leader_epoch)
-    log.check_in_range(offset)
+        check_last_read(log.name, log.epoch_end, offset, last_read_epoch, leader_epoch)
+    if not log.start_offset <= offset <= log.log_end_offset:
+        raise OffsetOutOfRangeError(
+            f"offset {offset} of {log.name} is outside {log.start_offset} to {log.log_end_offset}"
+        )
 
 
-def _check_last_read(log: PartitionLog, offset: int, last_read_epoch: int, leader_epoch: int) -> None:
-    name = log.name
+def check_last_read(
+    name: str, epoch_end: Callable[[int], EpochEnd], offset: int, last_read_epoch: int, leader_epoch: int
+) -> None:
+    """The part of `check_position` that concerns epochs. For an offset in the bucket, a read does this."""
     if last_read_epoch > leader_epoch:
         raise UnknownLeaderEpochError(
             f"{name} is at leader epoch {leader_epoch}, but the consumer has seen the newer epoch "
             f"{last_read_epoch}; refresh the metadata and try again"
         )
-    epoch, end_offset = log.epoch_end(last_read_epoch)
+    epoch, end_offset = epoch_end(last_read_epoch)
     if end_offset < offset:
         raise OffsetOutOfRangeError(
             f"the log of {name} was cut at offset {end_offset}: records of leader epoch "

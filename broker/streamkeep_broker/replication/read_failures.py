@@ -8,6 +8,7 @@ import logging
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import CorruptLogError, StorageFailedError, StreamkeepError
 from streamkeep_common.platforms import EUCLEAN
+from streamkeep_common.tier.sealing import DamagedObjectError
 
 _UNREADABLE = frozenset(
     {
@@ -35,6 +36,8 @@ def read_failure(partition: Partition, error: StreamkeepError | OSError) -> Stre
     If the data is corrupt or unreadable, also mark the replica as damaged, so that it is replicated again
     from another broker.
     """
+    if isinstance(error, DamagedObjectError):  # the bucket is at fault, and every replica would be blamed
+        return error
     is_lost = isinstance(error, CorruptLogError)
     if isinstance(error, OSError):
         is_lost = error.errno in _UNREADABLE

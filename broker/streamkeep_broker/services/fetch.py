@@ -92,7 +92,17 @@ class FetchReader:
     It keeps the position in the log, and tells the stream when the partition has new records or fails.
     """
 
-    __slots__ = ("cursor", "end_offset", "is_committed", "partition", "rack", "stream", "subscription_id")
+    __slots__ = (
+        "cursor",
+        "end_offset",
+        "is_committed",
+        "is_waiting",
+        "last_read_epoch",
+        "partition",
+        "rack",
+        "stream",
+        "subscription_id",
+    )
 
     def __init__(self, stream: FetchStream, start: FetchStart, partition: Partition) -> None:
         self.stream = stream
@@ -101,6 +111,10 @@ class FetchReader:
         self.rack = start.rack
         self.is_committed = start.isolation == READ_COMMITTED
         self.cursor = ReadCursor()
+        self.last_read_epoch = start.last_read_epoch if start.offset < partition.log.log_start_offset else 0
+        """The consumer's epoch until it has been checked, if the fetch starts in the bucket."""
+        self.is_waiting = False
+        """Whether the last read has to wait for the bucket."""
         self.end_offset = partition.last_stable_offset if self.is_committed else partition.high_watermark
         """The offset up to which the client may read."""
 
@@ -275,7 +289,7 @@ class FetchStream:
             if not delay_s:
                 await self._add_slices(response)
             self._add_watermark_updates(response)
-            if not (response.size_bytes or self._reading or self._endings or self._session.has_ready):
+            if not (response.size_bytes or self._reading or self._endings or self._has_more()):
                 return
             beat_s = self._beat_s
             if response.size_bytes or beat_s <= 0:
@@ -284,6 +298,9 @@ class FetchStream:
                 await self._to_write.wait(min(delay_s or beat_s, beat_s))
         if self._service.closing is not None:
             await self._stream.send(FetchResponse(closing=self._service.closing))
+
+    def _has_more(self) -> bool:
+        return self._session.has_ready or any(each.source.is_waiting for each in self._session)
 
     def _end_revoked(self) -> None:
         """If the ACLs have changed, end the subscriptions that they no longer allow."""
@@ -357,18 +374,22 @@ class FetchStream:
         self, subscription: Subscription[FetchReader], max_bytes: int
     ) -> tuple[LogSlice, AbortedRanges]:
         reader = subscription.source
-        log = reader.partition.log
         try:
-            return await log.read_with_aborted(
+            piece, aborted = await reader.partition.read(
                 subscription.next_offset,
                 max_bytes=max_bytes,
                 end_offset=reader.end_offset,
                 cursor=reader.cursor,
+                last_read_epoch=reader.last_read_epoch,
             )
         except (StreamkeepError, OSError) as error:
             if subscription.active:
                 self.end(subscription.id, read_failure(reader.partition, error))
             return LogSlice(b"", subscription.next_offset), ()
+        reader.is_waiting = not piece.data and piece.next_offset < reader.partition.log.log_start_offset
+        if piece.data:
+            reader.last_read_epoch = 0
+        return piece, aborted
 
     def _add_watermark_updates(self, response: ResponseBuilder) -> None:
         """Add high watermark updates to the response for subscriptions that are getting no records.
@@ -391,7 +412,7 @@ def _header(
     header = FetchedPartition(
         subscription=subscription.id,
         high_watermark=log.high_watermark,
-        log_start_offset=log.log_start_offset,
+        log_start_offset=log.start_offset,
         last_stable_offset=log.last_stable_offset,
         leader_epoch=partition.leader_epoch,
         next_offset=next_offset,

@@ -48,7 +48,7 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         topic_id=log.topic_id,
         partition=log.partition,
         size_bytes=log.size_bytes,
-        log_start_offset=log.log_start_offset,
+        log_start_offset=log.start_offset,
         high_watermark=log.high_watermark,
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,

@@ -14,6 +14,7 @@ from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.positions import check_isolation
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
+from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_common.errors import (
     InvalidRequestError,
     OffsetNotAvailableError,
@@ -28,8 +29,10 @@ from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
     COMPACTED_END,
     EARLIEST,
+    EARLIEST_LOCAL,
     EPOCH_END,
     ISOLATION_UNSPECIFIED,
+    LAST_UPLOADED,
     LATEST,
     MAX_TIMESTAMP,
     READ_COMMITTED,
@@ -129,8 +132,8 @@ def _check_size(partitions: int) -> None:
 async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int) -> FoundOffset | None:
     """Return the requested offset, or None if no record matches. EARLIEST and LATEST have no timestamp."""
     log = partition.log
-    if item.position == EARLIEST:
-        return FoundOffset(log.log_start_offset, -1, log.leader_epochs.at(log.log_start_offset))
+    if item.position in (EARLIEST, EARLIEST_LOCAL, LAST_UPLOADED):
+        return _stored_bound(partition, item.position)
     partition.check_watermark_known()
     committed = isolation == READ_COMMITTED
     if item.position == LATEST:
@@ -140,18 +143,40 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
         may_end_empty = end_offset <= max(log.transactions.markers_end, emptied_end)
         if isolation == ISOLATION_UNSPECIFIED and may_end_empty:
             end_offset = await _before_trailing_markers(log, end_offset)
-        return FoundOffset(end_offset, -1, log.leader_epochs.at(end_offset - 1))
+        return FoundOffset(end_offset, -1, _epoch_before(partition, end_offset))
     if item.position == EPOCH_END:
-        epoch, end_offset = log.epoch_end(item.epoch)
+        epoch, end_offset = await partition.epoch_end(item.epoch)
         return FoundOffset(end_offset, -1, epoch)
     if item.position == COMPACTED_END:
         return FoundOffset(log.compacted.compacted_end, -1, 0)
     if item.position == BY_TIMESTAMP:
-        found = await log.find_timestamp(item.timestamp_ms, committed=committed)
+        found = await (partition.tier or log).find_timestamp(item.timestamp_ms, committed=committed)
         return found if found is not None and found.offset < log.high_watermark else None
     if item.position == MAX_TIMESTAMP:
-        return _readable(partition, await log.find_max_timestamp(committed=committed))
+        return _readable(partition, await (partition.tier or log).find_max_timestamp(committed=committed))
     raise InvalidRequestError(f"unknown offset position {item.position}")
+
+
+def _stored_bound(partition: Partition, position: int) -> FoundOffset | None:
+    if position == LAST_UPLOADED:
+        return _last_uploaded(partition)
+    log = partition.log
+    start_offset = log.start_offset if position == EARLIEST else log.log_start_offset
+    return FoundOffset(start_offset, -1, log.leader_epochs.at(start_offset))
+
+
+def _last_uploaded(partition: Partition) -> FoundOffset | None:
+    pointer = None if partition.tier is None else partition.tier.pointer
+    if pointer is None or pointer.start_offset == pointer.end_offset:
+        return None
+    return FoundOffset(pointer.end_offset - 1, -1, pointer.last_epoch)
+
+
+def _epoch_before(partition: Partition, offset: int) -> int:
+    """Return the leader epoch of the record before `offset`, which may be the last one in the bucket."""
+    epoch = partition.log.leader_epochs.at(offset - 1)
+    last = None if epoch else _last_uploaded(partition)
+    return last.leader_epoch if last is not None and last.offset == offset - 1 else epoch
 
 
 async def _before_trailing_markers(log: PartitionLog, end_offset: int) -> int:
@@ -185,12 +210,13 @@ class RecordDeletion(PendingDeletion):
     """One partition's DeleteRecords operation.
 
     The leader advances its log start offset immediately. The response waits until every in-sync replica has
-    stored it.
+    stored it. In a tiered partition, it waits until the quorum has committed the new start instead.
     """
 
     def __init__(self, item: DeleteRecordsPartition) -> None:
         self._item = item
         self._leadership: Leadership | None = None
+        self._tier: PartitionTier | None = None
         self._name = ""
         self.answer = DeletedRecords(topic_id=item.topic_id, partition=item.partition)
         self.settled: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -201,6 +227,9 @@ class RecordDeletion(PendingDeletion):
         try:
             partition = partitions.find(item.topic_id, item.partition)
             leadership = partition.check_leads(0)
+            if partition.tier is not None and partition.tier.serves:
+                self._begin_in_tier(partition.tier, partition.check_deletion(item.before_offset))
+                return
             partition.delete_records(item.before_offset)
         except StreamkeepError as error:
             self.done(error)
@@ -208,6 +237,11 @@ class RecordDeletion(PendingDeletion):
         self._name, self._leadership = partition.name, leadership
         self.answer.log_start_offset = partition.log.log_start_offset
         leadership.wait_for_log_start(self, self.answer.log_start_offset)
+
+    def _begin_in_tier(self, tier: PartitionTier, offset: int) -> None:
+        self._tier = tier
+        self.answer.log_start_offset = max(offset, tier.log.start_offset)
+        tier.delete_records(offset, self)
 
     def done(self, error: StreamkeepError | None) -> None:
         if error is not None:
@@ -219,6 +253,10 @@ class RecordDeletion(PendingDeletion):
         """Stop waiting, and answer TIMED_OUT if the deletion is not complete."""
         if self._leadership is not None:
             self._leadership.forget_deletion(self)
+        if self._tier is not None and not self.settled.done():
+            self._tier.forget_deletion(self)
+            self.answer.log_start_offset = self._tier.log.start_offset
+            self.done(TimedOutError(f"the quorum has not confirmed the new start of {self._tier.log.name}"))
         if not self.settled.done():
             message = f"the leader of {self._name} moved the log start, but not every replica has stored it"
             self.done(TimedOutError(message))

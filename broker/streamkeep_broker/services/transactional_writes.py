@@ -166,7 +166,7 @@ async def abort_overtaken(partitions: Partitions, hosts: TransactionHosts, clock
             for partition in partitions
             if partition.leads and not partition.log.is_mirror  # those are another cluster's transactions
             for producer_id, transaction in partition.log.transactions.open.items()
-            if transaction.first_offset < partition.log.log_start_offset
+            if transaction.first_offset < partition.log.start_offset
         ]
         for producer_id, producer_epoch, name in overtaken:
             try:

@@ -20,6 +20,7 @@ from streamkeep_common.image.features import (
     MIRROR_FEATURE_LEVEL,
     RECOVERY_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
+    TIER_FEATURE_LEVEL,
     check_feature_level,
     check_known,
 )
@@ -42,6 +43,9 @@ from streamkeep_proto.v1.metadata_pb2 import (
     ProducerIdsRecord,
     QuorumRecord,
     SettingRecord,
+    TierFolderRecord,
+    TierRecord,
+    TierStoreRecord,
     TopicRecord,
     TopicRemovedRecord,
 )
@@ -325,6 +329,28 @@ def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
     draft.mirror.CopyFrom(record)
 
 
+def _tier_store(edit: ImageEdit, record: TierStoreRecord) -> None:
+    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
+    edit.tier_store = TierStoreRecord()  # a copy, as in `_mirror`
+    edit.tier_store.CopyFrom(record)
+
+
+def _tier(edit: ImageEdit, record: TierRecord) -> None:
+    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
+    draft = edit.draft(record.topic_id)
+    if record.partition >= len(draft.partitions):
+        raise InvalidEditError(f"{draft.name} has no partition {record.partition}")
+    pointer = draft.tiers[record.partition] = TierRecord()
+    pointer.CopyFrom(record)
+
+
+def _tier_folder(edit: ImageEdit, record: TierFolderRecord) -> None:
+    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
+    folders = edit.deleted_folders = {**edit.deleted_folders, record.folder: record.deleted_at_ms}
+    if not record.deleted_at_ms:
+        del folders[record.folder]
+
+
 def _producer_ids(edit: ImageEdit, record: ProducerIdsRecord) -> None:
     if record.next_producer_id < edit.next_producer_id:
         if edit.quorum is not None and edit.quorum.cluster_epoch > 1:
@@ -361,6 +387,9 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "setting": _setting,
     "kafka_config": _kafka_config,
     "mirror": _mirror,
+    "tier_store": _tier_store,
+    "tier": _tier,
+    "tier_folder": _tier_folder,
     "producer_ids": _producer_ids,
     "quorum": _quorum,
     "user": lambda edit, record: _access(edit).set_user(record),

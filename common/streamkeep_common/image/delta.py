@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import chain
 
 from streamkeep_common.image.model import ClusterImage, PartitionImage, TopicImage
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +16,7 @@ class ImageDelta:
 
     `changed_partitions` holds the new state of each new or changed partition. A new topic appears only
     through its partitions in that list. `changed_settings` holds the ids of existing topics whose settings
-    changed.
+    changed, and `changed_tiers` the new and changed pointers into the bucket.
     """
 
     before: ClusterImage
@@ -25,6 +26,7 @@ class ImageDelta:
     changed_settings: tuple[bytes, ...] = ()
     changed_brokers: tuple[int, ...] = ()
     quorum_changed: bool = False
+    changed_tiers: tuple[TierRecord, ...] = ()
 
 
 def difference(before: ClusterImage, after: ClusterImage) -> ImageDelta:
@@ -51,6 +53,12 @@ def difference(before: ClusterImage, after: ClusterImage) -> ImageDelta:
         ),
         changed_brokers=tuple(key for key in broker_ids if before.brokers.get(key) != after.brokers.get(key)),
         quorum_changed=before.quorum != after.quorum,
+        changed_tiers=tuple(
+            pointer
+            for _, topic, known in came_or_changed
+            for number, pointer in topic.tiers.items()
+            if known is None or known.tiers.get(number) != pointer
+        ),
     )
 
 

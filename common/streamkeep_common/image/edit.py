@@ -13,6 +13,7 @@ from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage, TopicImage
 from streamkeep_common.image.partition_counts import PartitionCounts
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
 
 
 class InvalidEditError(Exception):
@@ -22,7 +23,17 @@ class InvalidEditError(Exception):
 class TopicDraft:
     """A mutable copy of a topic's metadata. `changed` holds the indexes of new and changed partitions."""
 
-    __slots__ = ("_settings", "changed", "kafka_configs", "mirror", "name", "partitions", "topic_id", "was")
+    __slots__ = (
+        "_settings",
+        "changed",
+        "kafka_configs",
+        "mirror",
+        "name",
+        "partitions",
+        "tiers",
+        "topic_id",
+        "was",
+    )
 
     def __init__(self, topic: TopicImage) -> None:
         self.was = topic
@@ -32,6 +43,8 @@ class TopicDraft:
         self.mirror = topic.mirror
         self.kafka_configs = topic.kafka_configs
         self.changed: dict[int, None] = {}
+        self.tiers: dict[int, TierRecord] = {}
+        """The new and changed pointers into the bucket."""
         # Copied on the first change, because most drafts change only partitions.
         self._settings: dict[str, str] | None = None
 
@@ -75,6 +88,7 @@ class TopicDraft:
             settings=self.was.settings if settings is None else settings,
             mirror=self.mirror,
             kafka_configs=self.kafka_configs,
+            tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
         )
 
 
@@ -96,6 +110,8 @@ class ImageEdit:
         self.feature_level = image.feature_level
         self.quorum = image.quorum
         self.next_producer_id = image.next_producer_id
+        self.tier_store = image.tier_store
+        self.deleted_folders = image.deleted_folders
         self._topics = image.topics.edit()
         self._topic_ids = image.topic_ids.edit()
         self._drafts: dict[bytes, TopicDraft] = {}
@@ -223,6 +239,8 @@ class ImageEdit:
             hosted=self._counts.hosted(),
             successors=self._counts.successors(),
             access=self._image.access if self._access is None else self._access.freeze(),
+            tier_store=self.tier_store,
+            deleted_folders=self.deleted_folders,
             terms=self._image.terms,
         )
         return after, self._delta(after)
@@ -239,4 +257,5 @@ class ImageEdit:
             changed_settings=tuple(draft.topic_id for draft in known if draft.settings_changed),
             changed_brokers=tuple(self._brokers),
             quorum_changed=before.quorum != after.quorum,
+            changed_tiers=tuple(pointer for draft in drafts for pointer in draft.tiers.values()),
         )

@@ -19,6 +19,8 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorRecord,
     QuorumRecord,
     TermStart,
+    TierRecord,
+    TierStoreRecord,
 )
 
 
@@ -105,6 +107,7 @@ class TopicImage(NamedTuple):
 
     An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has taken part in
     cross-cluster mirroring. `kafka_configs` holds configs as Kafka's clients gave them, and has no effect.
+    `tiers` holds the pointers into the bucket by partition number; do not modify them.
     """
 
     topic_id: bytes
@@ -115,6 +118,12 @@ class TopicImage(NamedTuple):
     # This protobuf message is shared between images, so never modify it.
     mirror: MirrorRecord | None = None
     kafka_configs: Mapping[str, str] = {}
+    tiers: Mapping[int, TierRecord] = {}
+
+    @property
+    def is_tiered(self) -> bool:
+        """Whether the topic is being uploaded to the bucket, or ever was."""
+        return bool(self.tiers) or self.settings.get("tier") == "on"
 
     @property
     def mirror_version(self) -> int:
@@ -200,6 +209,9 @@ class ClusterImage:
     `removed_brokers` holds the last epoch of each removed broker. A broker that reuses the id starts above
     that epoch, because the old process may only be paused, and its requests must not count for the new one.
 
+    `tier_store` is None until tiered storage is enabled; do not modify it. `deleted_folders` holds the
+    folders of deleted topics in the bucket, each with the time of the deletion.
+
     `terms` holds the first entries of the latest Raft terms (see `history`). It describes the log rather than
     the cluster, and two images of one index may remember different numbers of terms.
     """
@@ -219,6 +231,8 @@ class ClusterImage:
     hosted: Mapping[int, PersistentMap[bytes, int]] = field(default_factory=dict)
     successors: Mapping[int, Mapping[int, int]] = field(default_factory=dict)
     access: AccessImage = field(default_factory=AccessImage)
+    tier_store: TierStoreRecord | None = None
+    deleted_folders: Mapping[str, int] = field(default_factory=dict)
     terms: tuple[TermStart, ...] = field(default=(), compare=False, repr=False)
 
     @property

@@ -21,6 +21,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     ProducerIdsRecord,
     SettingRecord,
     TermStart,
+    TierFolderRecord,
     TopicRecord,
 )
 
@@ -47,6 +48,10 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(broker=BrokerRecord(broker_id=broker_id, broker_epoch=broker_epoch))
         yield MetadataRecord(broker_removed=BrokerRemovedRecord(broker_id=broker_id))
     yield from image.access.to_records()
+    if image.tier_store is not None:
+        yield MetadataRecord(tier_store=image.tier_store)
+    for folder, deleted_at_ms in sorted(image.deleted_folders.items()):
+        yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=deleted_at_ms))
     for topic in image.topics.values():
         yield from _topic_records(topic)
 
@@ -88,6 +93,8 @@ def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(partition=to_partition_record(partition))
     if topic.mirror is not None:
         yield MetadataRecord(mirror=topic.mirror)
+    for _, pointer in sorted(topic.tiers.items()):
+        yield MetadataRecord(tier=pointer)
 
 
 class SnapshotBuilder:

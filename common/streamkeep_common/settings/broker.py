@@ -118,6 +118,32 @@ BROKER_SETTINGS = SettingsTable(
             "The maximum number of bytes per second that scrubbing reads.",
         ),
         (
+            "tier_options",
+            Text(4_096),
+            "",
+            "Options for tiered storage's bucket, such as `endpoint=https://host:9000,region=eu-west-1`. "
+            "They must not contain credentials.",
+        ),
+        (
+            "tier_credentials",
+            Text(4_096),
+            "environment",
+            "Where the keys for the bucket come from: `environment`, the path of a file with the same "
+            "variables, or `machine` for the cloud machine's own identity.",
+        ),
+        (
+            "tier_cache_bytes",
+            size(16 * MIB, 2**53),
+            str(256 * MIB),
+            "The memory for records that have been downloaded from the bucket for consumers.",
+        ),
+        (
+            "tier_upload_rate_bytes",
+            size(1, 2**53, special=((-1, "no limit"),)),
+            "-1",
+            "The maximum number of bytes per second that the broker uploads to the bucket, on average.",
+        ),
+        (
             "checkpoint_ms",
             duration(100, 60 * _MINUTE_MS),
             "5000",
@@ -291,6 +317,10 @@ class BrokerSettings(AuthorizationSettings):
     compaction_rate_bytes: int
     scrub_interval_ms: int
     scrub_rate_bytes: int
+    tier_options: str
+    tier_credentials: str
+    tier_cache_bytes: int
+    tier_upload_rate_bytes: int
     checkpoint_ms: int
     journal_bytes: int
     producer_expiration_ms: int

@@ -18,7 +18,7 @@ from streamkeep_common.settings.listeners import (
 )
 from streamkeep_common.settings.security import SERVER_SECURITY
 from streamkeep_common.settings.table import SettingsTable
-from streamkeep_common.settings.types import Address, Directory, Integer, MemberList, duration
+from streamkeep_common.settings.types import Address, Choice, Directory, Integer, MemberList, duration
 
 _MINUTE_MS = 60_000
 
@@ -108,6 +108,12 @@ COORDINATOR_SETTINGS = SettingsTable(
             "factor.",
         ),
         (
+            "default_tier",
+            Choice(("off", "on")),
+            "off",
+            "The `tier` of a topic that is created without one, once tiered storage is enabled.",
+        ),
+        (
             "leader_balance_ms",
             duration(100, 24 * 60 * _MINUTE_MS),
             "30000",
@@ -154,6 +160,7 @@ class CoordinatorSettings(AuthorizationSettings):
     default_partitions: int
     default_replication_factor: int
     default_min_insync_replicas: int
+    default_tier: Literal["off", "on"]
     leader_balance_ms: int
     snapshot_entries: int
     stop_timeout_ms: int

@@ -99,7 +99,7 @@ class TopicConfig:
         allows_minus_one = bool(kind.special) and not self.max_is_unbounded
         if number > kind.maximum:
             return -1 if self.max_is_unbounded else kind.maximum
-        if number >= kind.minimum or (number == -1 and allows_minus_one):
+        if number >= kind.minimum or (allows_minus_one and number in dict(kind.special)):
             return number
         if self.is_size and (number >= 0 or allows_minus_one):
             return kind.minimum if number >= 0 else -1
@@ -126,6 +126,8 @@ _ROWS: Final = (
     TopicConfig("cleanup.policy", "cleanup_policy", ConfigType.LIST),
     TopicConfig("delete.retention.ms", "delete_retention_ms", ConfigType.LONG),
     TopicConfig("index.interval.bytes", "index_interval_bytes", ConfigType.INT, is_size=True),
+    TopicConfig("local.retention.bytes", "local_retention_bytes", ConfigType.LONG),
+    TopicConfig("local.retention.ms", "local_retention_ms", ConfigType.LONG),
     TopicConfig("max.compaction.lag.ms", "max_compaction_lag_ms", ConfigType.LONG, max_is_unbounded=True),
     TopicConfig("max.message.bytes", "max_batch_bytes", ConfigType.INT, is_size=True),
     TopicConfig(
@@ -143,6 +145,7 @@ _ROWS: Final = (
     TopicConfig("min.cleanable.dirty.ratio", "min_cleanable_ratio", ConfigType.DOUBLE),
     TopicConfig("min.compaction.lag.ms", "min_compaction_lag_ms", ConfigType.LONG),
     TopicConfig("min.insync.replicas", "min_insync_replicas", ConfigType.INT),
+    TopicConfig("remote.storage.enable", "tier", ConfigType.BOOLEAN, {"true": "on", "false": "off"}),
     TopicConfig("retention.bytes", "retention_bytes", ConfigType.LONG, is_size=True),
     TopicConfig("retention.ms", "retention_ms", ConfigType.LONG),
     TopicConfig("segment.bytes", "segment_bytes", ConfigType.INT, is_size=True),
@@ -156,5 +159,6 @@ _ROWS: Final = (
     TopicConfig("streamkeep.catch.up.rate.bytes", "catch_up_rate_bytes", ConfigType.LONG),
     TopicConfig("streamkeep.durability", "durability", ConfigType.STRING),
     TopicConfig("streamkeep.min.free.bytes", "min_free_bytes", ConfigType.LONG),
+    TopicConfig("streamkeep.tier.upload.ms", "tier_upload_ms", ConfigType.LONG),
 )
 TOPIC_CONFIGS: Final = {row.name: row for row in _ROWS}

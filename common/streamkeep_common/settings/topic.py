@@ -17,10 +17,17 @@ COMPACTION_SETTINGS = frozenset(
 )
 """The settings that apply only to compacted topics, and that older brokers do not support."""
 
+TIER_SETTINGS = frozenset({"tier", "local_retention_ms", "local_retention_bytes", "tier_upload_ms"})
+"""The settings of tiered storage, which older brokers do not support."""
+
+TOTAL_RETENTION = -2
+"""The value of a local retention limit that keeps on disk whatever the topic retains."""
+
 _LONGEST_MS = 2**53
 _LARGEST_BYTES = 2**53
 _FOREVER = ((-1, "forever"),)
 _NO_BOUND = ((-1, "no limit"),)
+_TOTAL = ((TOTAL_RETENTION, "the total retention"),)
 
 TOPIC_SETTINGS = SettingsTable(
     "topic",
@@ -156,6 +163,34 @@ TOPIC_SETTINGS = SettingsTable(
             "How long a compacted topic retains a tombstone after the tombstone's first compaction. "
             "Default 1 day.",
         ),
+        (
+            "tier",
+            Choice(("off", "on")),
+            "off",
+            "Whether leaders copy the topic's records to the cluster's bucket. `off` stops the uploads, "
+            "and what was uploaded stays readable.",
+        ),
+        (
+            "local_retention_ms",
+            duration(0, _LONGEST_MS, special=_TOTAL + _FOREVER),
+            "-2",
+            "An uploaded segment leaves the brokers' disks when its newest record is older than this. "
+            "Compacted topics stay whole on disk.",
+        ),
+        (
+            "local_retention_bytes",
+            size(0, _LARGEST_BYTES, special=_TOTAL + _NO_BOUND),
+            "-2",
+            "A partition's oldest uploaded segments leave the brokers' disks as long as the remaining ones "
+            "total at least this size.",
+        ),
+        (
+            "tier_upload_ms",
+            duration(1_000, _LONGEST_MS),
+            "3600000",
+            "The leader of a tiered partition rolls its active segment for upload once records have waited "
+            "in it for this long. Default 1 hour.",
+        ),
     ],
 )
 
@@ -183,6 +218,10 @@ class TopicSettings:
     min_compaction_lag_ms: int
     max_compaction_lag_ms: int
     delete_retention_ms: int
+    tier: Literal["off", "on"]
+    local_retention_ms: int
+    local_retention_bytes: int
+    tier_upload_ms: int
 
     @property
     def compacts(self) -> bool:

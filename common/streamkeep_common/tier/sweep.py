@@ -34,7 +34,8 @@ def committed_history(names: Iterable[str], pointer: TierRecord) -> list[Committ
     history = []
     while name is not None:
         history.append(Committed(name, time_ms))
-        name, time_ms = by_token.pop(name.parent, None), name.parent_ms
+        time_ms = name.parent_ms
+        name = by_token.pop(name.parent, None)
     return history
 
 

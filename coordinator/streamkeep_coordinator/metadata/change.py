@@ -19,6 +19,12 @@ from streamkeep_coordinator.metadata.kafka_configs import kafka_config_records
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_topic
 from streamkeep_coordinator.metadata.mirrors import check_may_change
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
+from streamkeep_coordinator.metadata.tier_pointers import repurposed_pointers
+from streamkeep_coordinator.metadata.tier_store import (
+    check_tier_settings,
+    deleted_folder,
+    without_idle_tier_settings,
+)
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY, check_settings_known, is_flushed
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicSettings,
@@ -31,11 +37,15 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, SettingRecord, TopicRemovedRecord
 
 
-def delete_topics(image: ClusterImage, request: DeleteTopicsRequest) -> Decision[DeleteTopicsResponse]:
+def delete_topics(
+    image: ClusterImage, request: DeleteTopicsRequest, *, now_ms: int
+) -> Decision[DeleteTopicsResponse]:
     """Delete the topics that the request lists by name or id. A topic listed twice fails the second time."""
     draft = Draft(image)
-    outcomes = [outcome_of(name, partial(_delete_name, draft, name)) for name in request.names]
-    outcomes += [outcome_of("", partial(_delete_id, draft, topic_id)) for topic_id in request.topic_ids]
+    outcomes = [outcome_of(name, partial(_delete_name, draft, name, now_ms)) for name in request.names]
+    outcomes += [
+        outcome_of("", partial(_delete_id, draft, topic_id, now_ms)) for topic_id in request.topic_ids
+    ]
     return draft.decide(DeleteTopicsResponse(outcomes=outcomes), validate_only=request.validate_only)
 
 
@@ -48,20 +58,21 @@ def alter_topic_settings(
     return draft.decide(AlterTopicSettingsResponse(outcomes=outcomes), validate_only=request.validate_only)
 
 
-def _delete_name(draft: Draft, name: str) -> TopicOutcome:
-    return _delete(draft, find_topic(draft.image, name))
+def _delete_name(draft: Draft, name: str, now_ms: int) -> TopicOutcome:
+    return _delete(draft, find_topic(draft.image, name), now_ms)
 
 
-def _delete_id(draft: Draft, topic_id: bytes) -> TopicOutcome:
+def _delete_id(draft: Draft, topic_id: bytes, now_ms: int) -> TopicOutcome:
     topic = draft.image.topics.get(topic_id)
     if topic is None:
         raise UnknownTopicError(f"there is no topic with id {topic_id.hex()}")
-    return _delete(draft, topic)
+    return _delete(draft, topic, now_ms)
 
 
-def _delete(draft: Draft, topic: TopicImage) -> TopicOutcome:
+def _delete(draft: Draft, topic: TopicImage, now_ms: int) -> TopicOutcome:
     if topic.internal:
         raise InternalTopicError(f"{topic.name} is an internal topic and cannot be deleted")
+    draft.write(*deleted_folder(topic, now_ms))
     draft.write(MetadataRecord(topic_removed=TopicRemovedRecord(topic_id=topic.topic_id)))
     return success(topic)
 
@@ -71,7 +82,10 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     for name in item.unset:
         if name in item.set:
             raise InvalidRequestError(f"setting {name} is both set and unset")
-    wanted: dict[str, str | None] = dict(TOPIC_SETTINGS.validate(dict(item.set)))
+    given = without_idle_tier_settings(
+        draft.image, TOPIC_SETTINGS.validate(dict(item.set)), item.kafka_configs
+    )
+    wanted: dict[str, str | None] = dict(given)
     wanted |= {TOPIC_SETTINGS[name].name: None for name in sorted(item.unset)}
     if topic.internal and wanted.get(CLEANUP_POLICY, COMPACT) != COMPACT:
         raise InternalTopicError(f"{topic.name} is an internal topic: its cleanup_policy must remain compact")
@@ -79,9 +93,11 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     if changed - LOCAL_SETTINGS or item.mirror_version:
         check_may_change(topic, item.mirror_version)
     settings = {name: value for name, value in {**topic.settings, **wanted}.items() if value is not None}
-    check_settings_known(draft.image, {name: value for name, value in wanted.items() if value is not None})
+    check_settings_known(draft.image, given)
+    check_tier_settings(draft.image, topic, given)
     _check_durability(topic, topic._replace(settings=settings))
     draft.write(
+        *repurposed_pointers(topic, topic._replace(settings=settings)),
         *kafka_config_records(
             draft.image, topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted
         ),

@@ -38,6 +38,7 @@ from streamkeep_coordinator.metadata.placement.placement import (
     candidates,
     fenced_candidates,
 )
+from streamkeep_coordinator.metadata.tier_store import check_tier_settings, without_idle_tier_settings
 from streamkeep_coordinator.metadata.topic_settings import MIN_INSYNC_REPLICAS, check_settings_known
 from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsRequest,
@@ -59,6 +60,7 @@ class TopicDefaults:
     partitions: int = 6
     replication_factor: int = 3
     min_insync_replicas: int = 2
+    is_tiered: bool = False
 
 
 def create_topics(
@@ -105,12 +107,15 @@ def create_topic(
     if known is not None:
         return success(known)
     topic_id = _new_id(draft, chosen_id)
-    settings = TOPIC_SETTINGS.validate(initial_settings(new.settings, defaults))
+    may_be_tiered = draft.image.tier_store is not None and not internal
+    settings = TOPIC_SETTINGS.validate(initial_settings(new.settings, defaults, may_be_tiered=may_be_tiered))
+    settings = without_idle_tier_settings(draft.image, settings, new.kafka_configs)
     check_settings_known(draft.image, settings)
     count = new.partitions or defaults.partitions
     _check_partitions(draft, count, count)
     replicas = _replication_factor(draft.image, new, defaults, internal=internal)
     topic = TopicImage(topic_id, new.name, internal=internal)
+    check_tier_settings(draft.image, topic, settings)
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
@@ -167,9 +172,13 @@ def _add_partitions(draft: Draft, item: PartitionCount) -> TopicOutcome:
     return success(draft.image.topics[topic.topic_id])
 
 
-def initial_settings(asked: Mapping[str, str], defaults: TopicDefaults) -> dict[str, str]:
-    """Return a new topic's settings: the requested ones, plus the cluster's default min_insync_replicas."""
+def initial_settings(
+    asked: Mapping[str, str], defaults: TopicDefaults, *, may_be_tiered: bool
+) -> dict[str, str]:
+    """Return a new topic's settings: the requested ones, plus the cluster's defaults."""
     settings = dict(asked)
+    if defaults.is_tiered and may_be_tiered:
+        settings.setdefault("tier", "on")
     wanted = str(defaults.min_insync_replicas)
     if MIN_INSYNC_REPLICAS not in settings and wanted != TOPIC_SETTINGS[MIN_INSYNC_REPLICAS].default:
         settings[MIN_INSYNC_REPLICAS] = wanted

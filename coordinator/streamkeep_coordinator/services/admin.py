@@ -53,6 +53,7 @@ from streamkeep_coordinator.services.placement import PlacementService
 from streamkeep_coordinator.services.reads import Reads
 from streamkeep_coordinator.services.requests import check_topics
 from streamkeep_coordinator.services.settings_and_features import SettingsAndFeaturesService
+from streamkeep_coordinator.services.tier import TierService
 from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsRequest,
     AddPartitionsResponse,
@@ -128,6 +129,7 @@ class AdminService:
         }
         unary |= PlacementService(self._controller, self._active_tasks).handlers()
         unary |= SettingsAndFeaturesService(self._reads, self._describer, self._defaults).handlers()
+        unary |= TierService(self._controller, self._reads).handlers()
         hosts = HostsService(self._controller, self._reads, self._rng, self._defaults)
         unary[FIND_GROUP_HOSTS] = hosts.find_groups
         unary[FIND_TRANSACTION_HOSTS] = hosts.find_transactions
@@ -174,7 +176,7 @@ class AdminService:
 
     async def delete_topics(self, request: DeleteTopicsRequest, _info: CallInfo) -> DeleteTopicsResponse:
         check_topics([*request.names, *request.topic_ids])
-        command = partial(delete_topics, request=request)
+        command = partial(delete_topics, request=request, now_ms=self._controller.now_ms())
         return await self._change(command, DeleteTopicsResponse, is_done=not request.validate_only)
 
     async def add_partitions(self, request: AddPartitionsRequest, _info: CallInfo) -> AddPartitionsResponse:

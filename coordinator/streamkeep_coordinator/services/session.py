@@ -22,6 +22,7 @@ from streamkeep_common.image.history import check_history
 from streamkeep_common.methods import (
     ALLOCATE_PRODUCER_IDS,
     ALTER_PARTITIONS,
+    ALTER_TIERS,
     REPORT_REPLICAS,
     SESSION,
     SESSION_SERVICE,
@@ -41,6 +42,7 @@ from streamkeep_coordinator.metadata.limits import MAX_REPLICATED_PER_REQUEST
 from streamkeep_coordinator.metadata.registration import check_cluster, register_broker
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.requests import check_cluster_epoch, first_message
+from streamkeep_coordinator.services.tier import serve_alter_tiers
 from streamkeep_coordinator.session_manager import SessionManager
 from streamkeep_proto.v1.coordinator_pb2 import (
     AllocateProducerIdsRequest,
@@ -133,8 +135,9 @@ class SessionService:
         self._heartbeat_interval_ms = heartbeat_interval_ms
 
     def service(self) -> Service:
-        unary = {
+        unary: dict[UnaryMethod[Any, Any], UnaryHandler] = {
             ALLOCATE_PRODUCER_IDS: self.allocate_producer_ids,
+            ALTER_TIERS: partial(serve_alter_tiers, self._controller),
             **ReplicaCalls(self._controller, self._active_tasks).handlers(),
         }
         return Service(SESSION_SERVICE, unary, {SESSION: self.session})

@@ -58,7 +58,8 @@ class SettingsAndFeaturesService:
         except StreamkeepError as error:
             return DescribeTopicSettingsResponse(error=to_proto(error))
         if not request.names:
-            new = TopicSettingsInfo(settings=described_settings(initial_settings({}, self._defaults)))
+            settings = initial_settings({}, self._defaults, may_be_tiered=image.tier_store is not None)
+            new = TopicSettingsInfo(settings=described_settings(settings))
             return DescribeTopicSettingsResponse(topics=[new])
         described = (_topic_settings(image, name) for name in request.names)
         return DescribeTopicSettingsResponse(topics=await collect(described, lambda _: SETTINGS_COST))

@@ -81,6 +81,8 @@ class _OffsetPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Offset
     """The first offset on the leader's disk. Earlier records of a tiered topic are read from the bucket. Requires
     feature level 14.
     """
+    LAST_UPLOADED: _OffsetPosition.ValueType  # 7
+    """The last offset that is in the bucket; -1 if there is none. Requires feature level 14."""
 
 class OffsetPosition(_OffsetPosition, metaclass=_OffsetPositionEnumTypeWrapper):
     """Selects an offset in a partition."""
@@ -107,6 +109,8 @@ EARLIEST_LOCAL: OffsetPosition.ValueType  # 6
 """The first offset on the leader's disk. Earlier records of a tiered topic are read from the bucket. Requires
 feature level 14.
 """
+LAST_UPLOADED: OffsetPosition.ValueType  # 7
+"""The last offset that is in the bucket; -1 if there is none. Requires feature level 14."""
 Global___OffsetPosition: _TypeAlias = OffsetPosition  # noqa: Y015
 
 class _LogDirState:

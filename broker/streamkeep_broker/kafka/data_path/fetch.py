@@ -194,7 +194,7 @@ class Fetch:
         partition, rack = find_partition(self._broker, topic, asked.partition), self._request.rack_id
         partition.check_serves(claimed_epoch(asked.current_leader_epoch), from_follower=bool(rack))
         log = partition.log
-        if not log.log_start_offset <= asked.fetch_offset <= log.log_end_offset:
+        if not log.start_offset <= asked.fetch_offset <= log.log_end_offset:
             # The consumer resets its position on this error, so only a confirmed leader may report it.
             partition.check_leads(0)
             if asked.fetch_offset > log.log_end_offset:
@@ -251,7 +251,14 @@ class Fetch:
                 async with self._read_slots[reader.partition.log.path.parent]:
                     has_more = reader.error is None and await self._read_slice(item)
         except (StreamkeepError, OSError) as error:
-            if reader.error is None:  # Otherwise the log may have been truncated during the read.
+            if (
+                isinstance(error, CorruptLogError)
+                and item.next_offset < reader.partition.log.log_start_offset
+            ):
+                response.error_code = error_code(
+                    error, _OVERRIDES
+                )  # The bucket is at fault, not the replica.
+            elif reader.error is None:  # Otherwise the log may have been truncated during the read.
                 response.error_code = error_code(read_failure(reader.partition, error), _OVERRIDES)
         if reader.error is not None:
             response.error_code = error_code(reader.error, _OVERRIDES)
@@ -265,7 +272,7 @@ class Fetch:
         if room_bytes <= 0 and self._read_bytes:
             self._is_due = True
             return False
-        (data, _), aborted = await item.reader.partition.log.read_with_aborted(
+        (data, _), aborted = await item.reader.partition.read(
             item.next_offset, max_bytes=room_bytes, end_offset=end_offset, cursor=item.reader.cursor
         )
         hidden = AbortedBatches(aborted) if aborted and self._is_committed else None
@@ -383,4 +390,4 @@ class Fetch:
 def _set_watermarks(response: PartitionData, partition: Partition) -> None:
     log = partition.log
     response.high_watermark, response.last_stable_offset = log.high_watermark, log.last_stable_offset
-    response.log_start_offset = log.log_start_offset
+    response.log_start_offset = log.start_offset

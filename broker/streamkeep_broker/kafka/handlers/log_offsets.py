@@ -21,8 +21,8 @@ _POSITIONS: Final = {
     wire.LATEST_TIMESTAMP: broker_pb2.LATEST,
     wire.EARLIEST_TIMESTAMP: broker_pb2.EARLIEST,
     wire.MAX_TIMESTAMP: broker_pb2.MAX_TIMESTAMP,
-    wire.EARLIEST_LOCAL_TIMESTAMP: broker_pb2.EARLIEST,
-    wire.LATEST_TIERED_TIMESTAMP: broker_pb2.LATEST,  # only to check leadership: no offset is tiered
+    wire.EARLIEST_LOCAL_TIMESTAMP: broker_pb2.EARLIEST_LOCAL,
+    wire.LATEST_TIERED_TIMESTAMP: broker_pb2.LAST_UPLOADED,
 }
 _LOWEST_TIMESTAMPS: Final = {
     7: wire.MAX_TIMESTAMP,
@@ -62,18 +62,18 @@ class LogOffsetHandlers(Handlers):
                 )
                 results.append(result)
                 if not code:
-                    pending.append((item, result))
+                    pending.append(result)
             topics.append(wire.ListOffsetsTopicResponse(name=topic.name, partitions=results))
         overrides = _OLD_CLIENTS if call.version < _OFFSET_NOT_AVAILABLE_SINCE else None
         try:
             offsets = (await call.rpc(methods.LIST_OFFSETS, native)).offsets
         except StreamkeepError as error:
-            for _, result in pending:
+            for result in pending:
                 result.error_code = error_code(error)
         else:
-            for (item, result), listed in zip(pending, offsets, strict=True):
+            for result, listed in zip(pending, offsets, strict=True):
                 result.error_code = error_code(listed.error, overrides)
-                if not result.error_code and item.timestamp != wire.LATEST_TIERED_TIMESTAMP:
+                if not result.error_code:
                     result.offset, result.timestamp = listed.offset, listed.timestamp_ms
                     result.leader_epoch = listed.leader_epoch or -1
                     result.old_style_offsets = [listed.offset] if listed.offset >= 0 else []
@@ -113,8 +113,8 @@ class LogOffsetHandlers(Handlers):
             for item in topic.partitions:
                 result = wire.EpochEndOffset(partition=item.partition, error_code=refusal)
                 results.append(result)
-                if not refusal and (partition := self._find_epoch_end(topic.topic, item, result)):
-                    answered.append((result, partition, partition.leader_epoch))
+                if not refusal and (source := await self._find_epoch_end(topic.topic, item, result)):
+                    answered.append((result, *source))
             topics.append(wire.OffsetForLeaderTopicResult(topic=topic.topic, partitions=results))
         errors = await self.broker.leadership_check.confirm_all({each: epoch for _, each, epoch in answered})
         for result, partition, _ in answered:
@@ -126,27 +126,27 @@ class LogOffsetHandlers(Handlers):
                 )
         return wire.OffsetForLeaderEpochResponse(topics=topics)
 
-    def _find_epoch_end(
+    async def _find_epoch_end(
         self, topic: str, item: wire.OffsetForLeaderPartition, result: wire.EpochEndOffset
-    ) -> Partition | None:
+    ) -> tuple[Partition, int] | None:
         """Store the requested leader epoch's end offset in `result`.
 
-        Returns the partition, or None on an error.
+        Returns the partition and the epoch in which it is led, or None on an error.
         """
         try:
             partition = find_partition(self.broker, topic, item.partition)
-            partition.check_leads(claimed_epoch(item.current_leader_epoch))
+            leader_epoch = partition.check_leads(claimed_epoch(item.current_leader_epoch)).leader_epoch
+            if item.leader_epoch == 0:
+                # No record has this epoch, so it came with an offset from Kafka. Saying that it ended where
+                # the log begins would make the consumer rewind to there.
+                result.leader_epoch, result.end_offset = 0, partition.log.log_end_offset
+            elif 0 < item.leader_epoch <= leader_epoch:
+                epoch, result.end_offset = await partition.epoch_end(item.leader_epoch)
+                result.leader_epoch = epoch or item.leader_epoch  # as in Kafka, if all known epochs are later
         except StreamkeepError as error:
             result.error_code = error_code(error)
             return None
-        if item.leader_epoch == 0:
-            # No record has this epoch, so it came with an offset from Kafka. Saying that it ended where the
-            # log begins would make the consumer rewind to there.
-            result.leader_epoch, result.end_offset = 0, partition.log.log_end_offset
-        elif 0 < item.leader_epoch <= partition.leader_epoch:
-            epoch, result.end_offset = partition.log.epoch_end(item.leader_epoch)
-            result.leader_epoch = epoch or item.leader_epoch  # as in Kafka, if all known epochs are later
-        return partition
+        return partition, leader_epoch
 
     @handles(wire.DELETE_RECORDS, access=Access(needs=[(DELETE, TOPIC)]))
     async def delete_records(

@@ -159,6 +159,8 @@ class Cleaner:
         settings = log.settings
         sealed = log.sealed_segments()
         stable_offset = min(log.transactions.stable_end(log.high_watermark), log.flushed_end_offset)
+        if log.backed_up_offset is not None:  # a tombstone must reach the bucket before it is dropped
+            stable_offset = min(stable_offset, log.backed_up_offset)
         count = count_cleanable(
             sealed,
             log.largest_timestamp_ms,

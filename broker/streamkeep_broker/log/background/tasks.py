@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from typing import Any
 
+from streamkeep_broker.log.background.indexing import IndexTask, index_objects
 from streamkeep_broker.log.background.last_values import LastValuesTask, last_values
 from streamkeep_broker.log.background.scrub import ScrubTask, scrub
 from streamkeep_broker.log.compaction.cleaning import CleaningTask, clean
@@ -18,7 +19,7 @@ from streamkeep_broker.log.segment.frame_walk import BadFrameError
 from streamkeep_common.errors import CorruptDataError
 from streamkeep_common.seams import Disk
 
-CLEAN, LAST_VALUES, SCRUB = "clean", "last-values", "scrub"
+CLEAN, INDEX, LAST_VALUES, SCRUB = "clean", "index", "last-values", "scrub"
 DAMAGED = "damaged"
 
 
@@ -31,6 +32,8 @@ def carry_out(disk: Disk, task: Mapping[str, Any], *, pace: Pace) -> Iterator[Ma
     try:
         if task["kind"] == CLEAN:
             yield from map(asdict, clean(disk, CleaningTask(**fields), pace))
+        elif task["kind"] == INDEX:
+            yield from index_objects(disk, IndexTask(**fields), pace)
         elif task["kind"] == LAST_VALUES:
             yield from last_values(disk, LastValuesTask(**fields), pace)
         else:

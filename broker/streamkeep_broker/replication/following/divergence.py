@@ -48,6 +48,7 @@ class TruncateFully(NamedTuple):
     """An instruction to a follower to discard its whole log and restart it, empty, at `offset`."""
 
     offset: int
+    producer_snapshot: bytes = b""
 
 
 def after_divergence(log: FollowerLog, answer: EpochEndOffset) -> TruncateTo | TruncateFully:

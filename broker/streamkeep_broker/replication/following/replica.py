@@ -138,7 +138,7 @@ class LogTruncator:
         if isinstance(cut, TruncateTo):
             await self._logs.truncate(self._log, cut.offset, keeps_copied=self._log.is_mirror)
         else:
-            await self._logs.truncate_fully(self._log, cut.offset)
+            await self._logs.truncate_fully(self._log, cut.offset, snapshot=cut.producer_snapshot)
 
 
 class FollowingReplica:
@@ -312,6 +312,8 @@ class FollowingReplica:
         self._stream.forget(self, push.subscription)
         self._stream = None
         instruction = self._state.ended(push.end, self._log)
+        if isinstance(instruction, TruncateFully):
+            instruction = instruction._replace(producer_snapshot=push.end.producer_snapshot)
         if isinstance(instruction, TruncateTo | TruncateFully):
             what = "truncating to" if isinstance(instruction, TruncateTo) else "resetting to"
             epoch = self._state.leader_epoch

@@ -117,7 +117,7 @@ class Leadership:
         self._waiters = PendingAppends()
         self._deletions = Deletions()
         self.probes = Probes()
-        self._announced_log_start = log.log_start_offset
+        self._announced_log_start = log.start_offset
         """The log start offset that was last announced to followers and readers."""
         self._failure: StorageFailedError | None = None
         self._rest: tuple[int, Callable[[], None]] | None = None
@@ -329,7 +329,7 @@ class Leadership:
 
     def log_advanced(self) -> None:
         """Record that the leader's log was flushed, or that its start has moved or become durable."""
-        if self._deletions or self._announced_log_start != self._log.log_start_offset:
+        if self._deletions or self._announced_log_start != self._log.start_offset:
             self.advance()
         else:
             self._cycle.stored(self)
@@ -338,8 +338,8 @@ class Leadership:
         """Commit immediately what a change of the ISR, followers, settings or log start allows."""
         self._ends = self._followers.acknowledged_ends(self._log.settings.durability)
         self._cycle.commit((self,))
-        if self._announced_log_start != self._log.log_start_offset:
-            self._announced_log_start = self._log.log_start_offset
+        if self._announced_log_start != self._log.start_offset:
+            self._announced_log_start = self._log.start_offset
             self.notify_followers()
             self._on_watermark()
         if self._deletions:
@@ -360,7 +360,7 @@ class Leadership:
 
     def answer_producers(self) -> None:
         """Complete the appends that the high watermark has passed."""
-        self._waiters.release(self._log.high_watermark, self._log.log_start_offset)
+        self._waiters.release(self._log.high_watermark, self._log.start_offset)
 
     def notify_readers(self) -> None:
         """Tell consumers and followers that the high watermark has moved."""
@@ -607,7 +607,7 @@ class Leadership:
             joining_end=max(self._log.high_watermark, self.epoch_start_offset),
             now_s=now_s,
             replica_lag_s=self._replica_lag_s + 2 * self._logs.flush_delay_s,
-            log_start_offset=self._log.log_start_offset,
+            log_start_offset=self._log.start_offset,
             required=self._required,
             is_short=self._lacks_replicas(),
         )

@@ -22,7 +22,7 @@ from streamkeep_common.errors import (
     UnavailableError,
     to_proto,
 )
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import MAX_BATCH_BYTES, MIB
 from streamkeep_common.records.compacted import rest_of_frame
 from streamkeep_common.records.frame import unpack_header
 from streamkeep_proto.v1.replication_pb2 import EpochEndOffset, FollowEnd, FollowerHello, FollowStart
@@ -179,19 +179,28 @@ async def judge(log: PartitionLog, start: FollowStart) -> FollowEnd | None:
     verdict = check_start(log, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch)
     match verdict:
         case EpochEndOffset():
-            return FollowEnd(diverged=verdict)
+            end = FollowEnd(diverged=verdict)
+            return end if verdict.leader_epoch else await _with_snapshot(log, end, verdict.end_offset)
         case BeginIfFrame() if await _first_frame_at(log, start.log_end_offset) != start.log_end_offset:
             return await restart(log)
         case Restart():
             first_offset = await _first_frame_at(log, log.log_start_offset)
             if start.last_epoch or start.log_end_offset != first_offset:
-                return FollowEnd(restart_offset=first_offset)
+                return await _with_snapshot(log, FollowEnd(restart_offset=first_offset), first_offset)
     return None
 
 
 async def restart(log: PartitionLog) -> FollowEnd:
     """Return the instruction to discard the follower's log and restart at the leader's log start."""
-    return FollowEnd(restart_offset=await _first_frame_at(log, log.log_start_offset))
+    offset = await _first_frame_at(log, log.log_start_offset)
+    return await _with_snapshot(log, FollowEnd(restart_offset=offset), offset)
+
+
+async def _with_snapshot(log: PartitionLog, end: FollowEnd, offset: int) -> FollowEnd:
+    """Add the producer state at `offset` if the earlier records still exist, but only in the bucket."""
+    if log.start_offset < offset and len(snapshot := await log.read_snapshot(offset)) <= MAX_BATCH_BYTES:
+        end.producer_snapshot = snapshot
+    return end
 
 
 async def read_from(followed: FollowedPartition, next_offset: int, *, max_bytes: int) -> LogSlice:

@@ -429,7 +429,7 @@ def _header(subscription: FollowerSubscription) -> ReplicaPush:
         subscription=subscription.id,
         previous_end_offset=subscription.next_offset,
         high_watermark=log.high_watermark,
-        log_start_offset=log.log_start_offset,
+        log_start_offset=log.start_offset,
         compaction_limit=log.compaction_limit,
         probe=subscription.source.leadership.probes.latest,
     )

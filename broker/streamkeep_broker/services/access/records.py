@@ -21,6 +21,7 @@ from streamkeep_common.access.rules import (
 )
 from streamkeep_common.authorization.producer_ids import bind_producer_id
 from streamkeep_common.authorization.terms import (
+    ALTER,
     CLUSTER,
     CLUSTER_ACTION,
     DELETE,
@@ -124,6 +125,8 @@ RECORD_RULES: Rules = {
     ),
     methods.DESCRIBE_PRODUCERS: Rule(_describe_producers),
     methods.DESCRIBE_LOG_DIRS: Rule(_describe_log_dirs),
+    methods.DESCRIBE_UPLOADS: Rule(on_cluster(DESCRIBE)),
+    methods.UPLOAD_NOW: Rule(on_cluster(ALTER)),
     methods.DESCRIBE_LOAD: Rule(on_cluster(DESCRIBE)),
     methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE)),
     methods.REPLICATE: BROKERS_ONLY,

@@ -96,7 +96,7 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
         ("message.timestamp.type", "append"),
         ("unclean.leader.election.enable", "on"),
         ("cleanup.policy", "none"),
-        ("remote.storage.enable", "True"),
+        ("remote.storage.enable", "yes"),
         ("compression.type", "nonsense"),
         ("compression.gzip.level", "0"),
         ("flush.ms", "-1"),

@@ -95,7 +95,9 @@ def test_clients_can_neither_make_delete_nor_grow_it_nor_have_it_forget_by_age()
     errors = [create(image, OFFSETS_TOPIC).answer.outcomes[0].error]
     image = with_offsets_topic(image)
     errors.append(create(image, OFFSETS_TOPIC).answer.outcomes[0].error)
-    errors.append(delete_topics(image, DeleteTopicsRequest(names=[OFFSETS_TOPIC])).answer.outcomes[0].error)
+    errors.append(
+        delete_topics(image, DeleteTopicsRequest(names=[OFFSETS_TOPIC]), now_ms=1).answer.outcomes[0].error
+    )
     more = AddPartitionsRequest(topics=[PartitionCount(name=OFFSETS_TOPIC, partitions=60)])
     errors.append(add_partitions(image, more).answer.outcomes[0].error)
     for change in ({"set": {"cleanup_policy": "delete"}}, {"unset": ["cleanup_policy"]}):
@@ -112,7 +114,7 @@ def test_an_upgrade_waits_until_a_users_own_topic_has_given_the_name_back(name: 
     assert topic is not None and not topic.internal, "at that level it is a name like any other"
     with pytest.raises(TopicExistsError, match=name):
         upgrade_features(image, UpgradeFeaturesRequest())
-    image = carry_out(image, delete_topics(image, DeleteTopicsRequest(names=[name])))
+    image = carry_out(image, delete_topics(image, DeleteTopicsRequest(names=[name]), now_ms=1))
     assert upgrade_features(image, UpgradeFeaturesRequest()).answer.level == 5
 
 

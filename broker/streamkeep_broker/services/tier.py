@@ -1,0 +1,91 @@
+"""TierService, which describes this broker's uploads and hurries them."""
+
+from __future__ import annotations
+
+from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.planning import pending_bytes
+from streamkeep_broker.tier.tiers import Tiers
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
+from streamkeep_common.methods import DESCRIBE_UPLOADS, TIER_SERVICE, UPLOAD_NOW
+from streamkeep_common.seams import CallInfo, RpcError, Service, Status
+from streamkeep_proto.v1.tier_pb2 import (
+    DescribeUploadsRequest,
+    DescribeUploadsResponse,
+    PartitionUploads,
+    RequestedUpload,
+    UploadNowRequest,
+    UploadNowResponse,
+    UploadTarget,
+)
+
+
+class TierService:
+    """Serves DescribeUploads and UploadNow for the partitions that this broker leads."""
+
+    def __init__(self, tiers: Tiers, partitions: Partitions) -> None:
+        self._tiers = tiers
+        self._partitions = partitions
+
+    def service(self) -> Service:
+        return Service(TIER_SERVICE, {DESCRIBE_UPLOADS: self.describe, UPLOAD_NOW: self.upload_now}, {})
+
+    async def describe(self, request: DescribeUploadsRequest, _call: CallInfo) -> DescribeUploadsResponse:
+        wanted = set(request.topic_ids)
+        uploads = [each for each in describe_uploads(self._tiers) if not wanted or each.topic_id in wanted]
+        uploads.sort(key=lambda each: (each.topic, each.partition))
+        return DescribeUploadsResponse(bucket_problem=self._tiers.store.problem, partitions=uploads)
+
+    async def upload_now(self, request: UploadNowRequest, _call: CallInfo) -> UploadNowResponse:
+        if len(request.partitions) > MAX_PARTITIONS_PER_REQUEST:
+            raise RpcError(
+                Status.INVALID_ARGUMENT, f"a request may name at most {MAX_PARTITIONS_PER_REQUEST} partitions"
+            )
+        self._tiers.wake()
+        return UploadNowResponse(partitions=[self._request(each) for each in request.partitions])
+
+    def _request(self, target: UploadTarget) -> RequestedUpload:
+        try:
+            partition = self._partitions.find(target.topic_id, target.partition)
+            partition.check_leads(0)
+            if partition.tier is None or not partition.tier.is_on:
+                raise InvalidRequestError(
+                    f"{partition.name} has tier=off", advice="Set tier=on for the topic."
+                )
+            if target.end_offset == -1:
+                partition.check_watermark_known()
+        except StreamkeepError as error:
+            return RequestedUpload(error=to_proto(error))
+        leading = partition.tier.leading()
+        assert leading is not None
+        end_offset = partition.high_watermark if target.end_offset == -1 else target.end_offset
+        leading.upload_target = max(leading.upload_target, min(end_offset, partition.log.log_end_offset))
+        return RequestedUpload(end_offset=end_offset)
+
+
+def describe_uploads(tiers: Tiers) -> list[PartitionUploads]:
+    """Describe the tiered partitions that this broker leads."""
+    now_s = tiers.clock.monotonic()
+    led = ((tier, tier.leading()) for tier in tiers if tier.is_on or tier.has_pointer)
+    return [_described(tier, leading, now_s) for tier, leading in led if leading is not None]
+
+
+def _described(tier: PartitionTier, leading: Leading, now_s: float) -> PartitionUploads:
+    log, pointer = tier.log, tier.pointer
+    return PartitionUploads(
+        topic=log.topic,
+        topic_id=log.topic_id,
+        partition=log.partition,
+        start_offset=log.start_offset,
+        local_start_offset=log.log_start_offset,
+        uploaded_end_offset=pointer.end_offset,
+        high_watermark=log.high_watermark,
+        local_bytes=log.size_bytes,
+        uploaded_bytes=pointer.size_bytes,
+        pending_bytes=pending_bytes(log, pointer),
+        overdue_ms=0 if leading.due_since_s is None else max(round((now_s - leading.due_since_s) * 1000), 1),
+        problem=leading.problem or leading.retention_problem,
+        sweep_problem=leading.sweep_problem,
+        read_problem=tier.read_problem,
+    )

@@ -1,0 +1,271 @@
+"""One replica's view of its partition's tier: what the pointer means for its log and for its readers."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Protocol
+
+from streamkeep_broker.log.leader_epochs import EpochEnd
+from streamkeep_broker.log.lookup import FoundOffset
+from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.read import LogSlice, segment_number
+from streamkeep_broker.log.segment.files import MAX_OFFSET
+from streamkeep_broker.tier.blocks import may_be_later
+from streamkeep_broker.tier.downloads import NotReadyError, Wake
+from streamkeep_broker.tier.remote_log import RemoteLog, epoch_end
+from streamkeep_common.errors import (
+    NotLeaderError,
+    OffsetNotAvailableError,
+    OffsetOutOfRangeError,
+    StreamkeepError,
+)
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.records.markers import AbortedRanges
+from streamkeep_common.tier.leases import backup_in_progress, is_leased
+from streamkeep_common.tier.sealing import DamagedObjectError
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
+
+
+class Replica(Protocol):
+    """The parts of a `Partition` that tiered storage uses."""
+
+    log: PartitionLog
+    leader_epoch: int
+    is_truncating: bool
+
+    @property
+    def leads(self) -> bool: ...
+
+    def start_moved(self) -> None:
+        """Tell the followers and readers that the partition's start has moved."""
+        ...
+
+    def wake_readers(self) -> None: ...
+
+
+class Deletion(Protocol):
+    """A DeleteRecords operation that waits for the pointer's start to be committed."""
+
+    def done(self, error: StreamkeepError | None) -> None: ...
+
+
+@dataclass(slots=True)
+class Leading:
+    """What a leader wants of its tier, and how that is going. It lasts for one leader epoch."""
+
+    leader_epoch: int
+    wanted_start: int = 0
+    """The start that retention or a mirror's link asks for."""
+    deletions: dict[Deletion, int] = field(default_factory=dict)
+    upload_target: int = 0
+    """The offset up to which UploadNow has asked for the log."""
+    waiting: tuple[int, float] | None = None
+    """The active segment's base offset, and since when it has had records."""
+    stale_since_s: float | None = None
+    """Since when the manifest has listed objects that the pointer no longer covers."""
+    due_since_s: float | None = None
+    retry_at_s: float = 0.0
+    failures: int = 0
+    retention_at_s: float = 0.0
+    sweep_at_s: float | None = None
+    is_starting_over: bool = False
+    problem: str = ""
+    retention_problem: str = ""
+    sweep_problem: str = ""
+
+
+class PartitionTier:
+    """The tier of a replica whose topic has `tier=on` or a pointer."""
+
+    def __init__(self, replica: Replica, remote: RemoteLog, logs: LogManager, *, on_wanted: Wake) -> None:
+        self.replica = replica
+        self.log = replica.log
+        self.remote = remote
+        self.has_pointer = False
+        self.is_settled = True
+        """False after a forced recovery, until the leader has looked for a newer manifest."""
+        self.is_leased = False
+        self.read_problem = ""
+        self.wake_manager = on_wanted
+        self._damaged_offset = -1
+        self._logs = logs
+        self._leading: Leading | None = None
+
+    @property
+    def pointer(self) -> TierRecord:
+        return self.remote.pointer
+
+    @property
+    def is_on(self) -> bool:
+        return self.log.settings.tier == "on"
+
+    @property
+    def serves(self) -> bool:
+        """Whether the pointer decides where the partition starts. For a compacted topic it never does."""
+        return not self.log.settings.compacts and (self.has_pointer or (self.is_on and not self.is_settled))
+
+    def leading(self) -> Leading | None:
+        """Return the leader's state, or None if the replica does not lead."""
+        known, replica = self._leading, self.replica
+        if known is not None and not (replica.leads and known.leader_epoch == replica.leader_epoch):
+            self._leading = None
+            for deletion in known.deletions:
+                deletion.done(NotLeaderError(f"the leader of {self.log.name} changed during the deletion"))
+        if self._leading is None and replica.leads:
+            self._leading = Leading(replica.leader_epoch)
+        return self._leading
+
+    # --- following the metadata ---
+
+    def apply(self, image: ClusterImage, now_ms: int) -> None:
+        """Take the partition's pointer and the backup leases from the metadata."""
+        log, start_offset = self.log, self.log.start_offset
+        pointer = image.topics[log.topic_id].tiers.get(log.partition)
+        is_new = pointer is not None and pointer is not self.pointer
+        if pointer is not None or self.has_pointer:
+            self.remote.pointer = pointer or TierRecord()
+        self.has_pointer = pointer is not None
+        self.is_settled = (1 if pointer is None else pointer.cluster_epoch) >= image.cluster_epoch
+        self.is_leased = is_leased(image.tier_store, now_ms)
+        self.limit_log()
+        self._release()
+        if is_new or log.start_offset != start_offset:
+            self.replica.start_moved()
+        if (leading := self.leading()) is not None:
+            for deletion, offset in list(leading.deletions.items()):
+                if offset <= log.start_offset:
+                    del leading.deletions[deletion]
+                    deletion.done(None)
+
+    def limit_log(self) -> None:
+        """Tell the log what is in the bucket, and what its retention and compaction must leave alone."""
+        log, pointer = self.log, self.pointer
+        end_offset = pointer.end_offset if self.is_settled else MAX_OFFSET
+        log.tiered = range(pointer.start_offset, end_offset) if self.serves else None
+        is_backed_up = self.is_on and self.is_leased
+        log.keeps_segments = is_backed_up or self.serves or (self.is_on and not log.settings.compacts)
+        is_starting_over = self._leading is not None and self._leading.is_starting_over
+        log.backed_up_offset = None
+        if self.is_on:
+            log.backed_up_offset = 0 if is_backed_up or is_starting_over else pointer.end_offset
+
+    def _release(self) -> None:
+        """Raise the log's own start over the segments that the pointer has released."""
+        log, pointer = self.log, self.pointer
+        if not self.serves or pointer.released_offset <= log.log_start_offset:
+            return
+        if log.is_suspended or self.replica.is_truncating:
+            return
+        # A segment's base offset has a producer snapshot, which an empty follower needs.
+        released = min(pointer.released_offset, log.high_watermark)
+        segment = log.segments[segment_number(log.segments, released)]
+        log.adopt_log_start(max(segment.base_offset, pointer.start_offset))
+        self._logs.store_log_start(log)
+
+    # --- deleting ---
+
+    def check_may_delete(self) -> None:
+        if self.is_leased and (self.is_on or self.serves):
+            raise backup_in_progress(self.log.name)
+
+    def delete_records(self, before_offset: int, deletion: Deletion) -> None:
+        """Have the leader commit a higher start, and complete `deletion` once it is in the metadata."""
+        leading = self.leading()
+        assert leading is not None and self.serves
+        if before_offset <= self.log.start_offset:
+            deletion.done(None)
+        else:
+            leading.deletions[deletion] = before_offset
+            self.wake_manager()
+
+    def forget_deletion(self, deletion: Deletion) -> None:
+        if self._leading is not None:
+            self._leading.deletions.pop(deletion, None)
+
+    def want_start(self, offset: int) -> None:
+        """Have the leader commit a higher start as soon as no backup is being taken."""
+        if (leading := self.leading()) is not None:
+            leading.wanted_start = max(leading.wanted_start, offset)
+
+    # --- reading ---
+
+    def read(self, offset: int, *, max_bytes: int, end_offset: int) -> tuple[LogSlice, AbortedRanges]:
+        """Read below the log's own start. Raises NotReadyError, and wakes the readers when it may succeed."""
+        try:
+            self._check_covered(offset)
+            wake = self.replica.wake_readers
+            result = self.remote.read(offset, max_bytes=max_bytes, end_offset=end_offset, wake=wake)
+        except DamagedObjectError as error:
+            self.read_problem, self._damaged_offset = error.message, offset
+            raise
+        if (
+            offset <= self._damaged_offset < result[0].next_offset
+            or self._damaged_offset < self.log.start_offset
+        ):
+            self.read_problem = ""
+        return result
+
+    def _check_covered(self, offset: int) -> None:
+        if offset < self.pointer.end_offset:
+            return
+        if not self.replica.leads:  # an out-of-range error would make the consumer reset its position
+            raise NotLeaderError(f"this follower's metadata does not have offset {offset} of {self.log.name}")
+        if not self.is_settled:
+            raise NotReadyError
+        raise DamagedObjectError(
+            f"offsets {self.pointer.end_offset} to {self.log.log_start_offset - 1} of {self.log.name} are "
+            "neither in the bucket nor on its leader",
+            advice="Elect a replica that has them, or delete the records below them.",
+        )
+
+    def known_epoch_end(self, leader_epoch: int) -> EpochEnd:
+        """Like `epoch_end`, but raise NotReadyError instead of waiting."""
+        return epoch_end(self.remote.manifest(self.replica.wake_readers), self.log, leader_epoch)
+
+    async def epoch_end(self, leader_epoch: int) -> EpochEnd:
+        """Like `PartitionLog.epoch_end`, for the whole partition."""
+        local = self.log.epoch_end(leader_epoch)
+        if local.epoch or not self._only_uploaded():
+            return local
+        return epoch_end(await self.remote.wait_for(self.remote.manifest), self.log, leader_epoch)
+
+    async def find_timestamp(self, timestamp_ms: int, *, committed: bool) -> FoundOffset | None:
+        """Like `PartitionLog.find_timestamp`, for the whole partition."""
+        while True:
+            offsets = self._only_uploaded()
+            found = await self.remote.find_timestamp(timestamp_ms, offsets) if offsets else None
+            search = partial(self.log.find_timestamp, timestamp_ms, committed=committed)
+            found = found or await self._search_disk(search, offsets)
+            if offsets == self._only_uploaded():
+                return found
+
+    async def find_max_timestamp(self, *, committed: bool) -> FoundOffset | None:
+        """Like `PartitionLog.find_max_timestamp`, for the whole partition."""
+        while True:
+            offsets = self._only_uploaded()
+            best = await self.remote.find_max_timestamp(offsets) if offsets else None
+            local = await self._search_disk(
+                partial(self.log.find_max_timestamp, committed=committed), offsets
+            )
+            if offsets == self._only_uploaded():
+                return local if local and may_be_later(local.timestamp_ms, local.offset, best) else best
+
+    async def _search_disk(
+        self, search: Callable[[], Awaitable[FoundOffset | None]], offsets: range
+    ) -> FoundOffset | None:
+        try:
+            return await search()
+        except OffsetOutOfRangeError:
+            if offsets == self._only_uploaded():
+                raise
+            return None  # a segment was released, and the caller searches again
+
+    def _only_uploaded(self) -> range:
+        """Return the readable offsets that are not on disk."""
+        offsets = range(self.log.start_offset, self.log.log_start_offset)
+        if offsets and offsets.stop > self.pointer.end_offset:
+            raise OffsetNotAvailableError(f"the manifest of {self.log.name} does not reach its leader's log")
+        return offsets

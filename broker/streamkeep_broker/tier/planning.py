@@ -1,0 +1,146 @@
+"""Decides what a leader uploads next, and which of its records have expired.
+
+This module does not wait, and changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import accumulate
+from typing import NamedTuple
+
+from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
+from streamkeep_broker.log.segment.segment import Segment
+from streamkeep_broker.tier.elections import contradicts
+from streamkeep_common.limits import MIB
+from streamkeep_common.tier.objects import NO_TIMESTAMP
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.tier_pb2 import TierEntry, TierManifest
+
+BYTES_PER_COMMIT = 256 * MIB
+SEGMENTS_PER_COMMIT = 64
+
+
+class Plan(NamedTuple):
+    """The sealed segments to upload from `from_offset` on. With `starts_over`, no older object is kept."""
+
+    from_offset: int
+    segments: Sequence[Segment]
+    starts_over: bool = False
+
+
+class _Extent(NamedTuple):
+    size: int
+    next_offset: int
+
+
+def upload_limit(log: PartitionLog) -> int:
+    """Return the offset below which every record is committed and every transaction is decided for good."""
+    # A mirror's failover aborts the transactions that are open at its compaction limit.
+    return min(log.last_stable_offset, log.compaction_limit) if log.is_mirror else log.last_stable_offset
+
+
+def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
+    """Return the next upload, or None if there is nothing to upload."""
+    limit = upload_limit(log)
+    ready = [
+        each for each in log.sealed_segments() if each is not log.segments[-1] and each.next_offset <= limit
+    ]
+    if pointer.is_backup_only and _must_start_over(log, pointer, ready):
+        start_offset = log.log_start_offset
+        return Plan(
+            start_offset, [each for each in ready if each.next_offset > start_offset], starts_over=True
+        )
+    new = [each for each in ready if each.next_offset > pointer.end_offset][:SEGMENTS_PER_COMMIT]
+    if not new or log.log_start_offset > pointer.end_offset:
+        return None
+    count = sum(size <= BYTES_PER_COMMIT for size in accumulate(each.size for each in new))
+    return Plan(pointer.end_offset, new[: max(count, 1)])
+
+
+def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment]) -> bool:
+    """Return whether the backup of a compacted log must be replaced by a copy of the whole log."""
+    end_offset = ready[-1].next_offset if ready else 0
+    if contradicts(log, pointer):
+        return True
+    if end_offset <= log.log_start_offset or end_offset < pointer.end_offset:
+        return False
+    if pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
+        return True
+    if end_offset > pointer.end_offset < max(log.compacted.cleaned_end, log.compacted.dropped_end):
+        return True  # the backup may have records whose tombstones are gone
+    return pointer.size_bytes > 2 * log.size_bytes + MIB
+
+
+def is_manifest_stale(stored: TierManifest, pointer: TierRecord) -> bool:
+    """Return whether the manifest lists an object that has been deleted, or has void records."""
+    if not stored.objects:
+        return False
+    is_empty = pointer.start_offset == pointer.end_offset
+    return (
+        is_empty
+        or stored.objects[0].end_offset <= pointer.start_offset
+        or stored.end_offset > pointer.end_offset
+    )
+
+
+def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> int:
+    """Return the partition's start by the total retention, over its objects and then the rest of its log."""
+    objects, end_offset = manifest.objects, manifest.end_offset
+    first = sum(each.next_offset <= end_offset for each in log.segments)
+    extents = [_Extent(each.frames_bytes, each.end_offset) for each in objects]
+    # A segment that is partly uploaded counts as one byte, so that no record is counted twice.
+    extents += [
+        _Extent(1 if it.base_offset < end_offset else it.size, it.next_offset) for it in log.segments[first:]
+    ]
+
+    def since_ms(number: int) -> int:
+        if number < len(objects):
+            return _retained_since_ms(objects[number], log.skipped_offsets)
+        return log.retained_since_ms(first + number - len(objects))
+
+    count = count_unneeded(
+        extents,
+        since_ms,
+        now_ms=now_ms,
+        log_start_offset=manifest.start_offset,
+        high_watermark=log.high_watermark,
+        retention_ms=log.settings.retention_ms,
+        retention_bytes=log.settings.retention_bytes,
+    )
+    return extents[count - 1].next_offset if count else 0
+
+
+def _retained_since_ms(entry: TierEntry, skipped: range) -> int:
+    """Like `PartitionLog.retained_since_ms`, with the upload in place of the file's modification."""
+    has_skipped = max(entry.base_offset, skipped.start) < min(entry.end_offset, skipped.stop)
+    if has_skipped or entry.largest_timestamp_ms == NO_TIMESTAMP:
+        return max(entry.largest_timestamp_ms, entry.upload_time_ms)
+    return entry.largest_timestamp_ms
+
+
+def released_offset(log: PartitionLog, pointer: TierRecord, now_ms: int) -> int:
+    """Return the offset below which replicas need not keep the log, by the local retention."""
+    count = count_unneeded(
+        log.segments,
+        log.retained_since_ms,
+        now_ms=now_ms,
+        log_start_offset=log.log_start_offset,
+        high_watermark=pointer.end_offset,
+        retention_ms=max(log.settings.local_retention_ms, FOR_EVER),
+        retention_bytes=max(log.settings.local_retention_bytes, FOR_EVER),
+    )
+    released = log.segments[count - 1].next_offset if count else 0
+    return max(released, min(log.log_start_offset, pointer.end_offset))
+
+
+def pending_bytes(log: PartitionLog, pointer: TierRecord) -> int:
+    """Estimate how many bytes of the log are not in the bucket."""
+    return sum(
+        each.size
+        * (each.next_offset - max(each.base_offset, pointer.end_offset))
+        // (each.next_offset - each.base_offset)
+        for each in log.segments
+        if each.size and each.next_offset > pointer.end_offset
+    )

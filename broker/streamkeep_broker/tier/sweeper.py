@@ -1,0 +1,93 @@
+"""Deletes from the bucket what nothing has needed for the delete delay: objects, manifests and folders."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from random import Random
+
+from streamkeep_broker.log.retention_clock import RetentionClock
+from streamkeep_broker.tier.commits import Commits
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.store import Store
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.seams import Clock
+from streamkeep_common.seams.bucket import BucketError
+from streamkeep_common.tier.sweep import committed_history, foreign_manifest, oldest_needed, unneeded
+from streamkeep_proto.v1.coordinator_pb2 import AlterTiersRequest
+
+SWEEP_S = 6 * 3600.0
+FIRST_SWEEP_S = 600.0
+"""A new leader sweeps within this time, so that frequent elections do not prevent it."""
+
+_logger = logging.getLogger(__name__)
+
+
+@dataclass(kw_only=True)
+class Sweeper:
+    """Sweeps the folders of the partitions that this broker leads, and empties those of deleted topics."""
+
+    store: Store
+    commits: Commits
+    image: Callable[[], ClusterImage]
+    clock: Clock
+    retention_clock: RetentionClock
+    rng: Random
+
+    async def sweep_due(self, tiers: Iterable[PartitionTier]) -> None:
+        for tier in tiers:
+            leading, store = tier.leading(), self.image().tier_store
+            if leading is None or store is None or not tier.pointer.manifest or not tier.is_settled:
+                continue
+            now_s, every_s = self.clock.monotonic(), min(SWEEP_S, store.delete_delay_ms / 2000)
+            if leading.sweep_at_s is None:
+                leading.sweep_at_s = now_s + self.rng.uniform(0, min(FIRST_SWEEP_S, every_s))
+            if now_s < leading.sweep_at_s or self.store.problem:
+                continue
+            try:
+                problem = await self._sweep(tier, leading, store.delete_delay_ms)
+            except (BucketError, StreamkeepError) as error:
+                problem = str(error)
+            if problem and problem != leading.sweep_problem:
+                _logger.warning("could not sweep the bucket's folder of %s: %s", tier.log.name, problem)
+            leading.sweep_problem = problem
+            leading.sweep_at_s = now_s + (min(FIRST_SWEEP_S, every_s) if problem else every_s)
+
+    async def _sweep(self, tier: PartitionTier, leading: Leading, delay_ms: int) -> str:
+        """Sweep one partition's folder, and return why that is unsafe if it is."""
+        remote = tier.remote
+        names = await self.store.sizes_in(remote.folder)
+        if tier.leading() is not leading or not tier.is_settled:
+            return ""
+        history = committed_history(names, tier.pointer)
+        if (foreign := foreign_manifest(names, history)) is not None:
+            return (
+                f"another cluster with the same id, such as a copy of this one's disks, has written "
+                f"{remote.key(str(foreign))}; give each cluster a bucket of its own"
+            )
+        base = oldest_needed(history, self.retention_clock.now_ms() - delay_ms)
+        if base is not None and str(base) in names:
+            for name in unneeded(names, await remote.load_manifest(remote.key(str(base)))):
+                await self.store.delete(remote.key(name))
+        return ""
+
+    async def empty_deleted(self) -> None:
+        """Empty the folders of the topics that were deleted long enough ago."""
+        image = self.image()
+        if image.tier_store is None or self.store.problem:
+            return
+        cutoff_ms = self.retention_clock.now_ms() - image.tier_store.delete_delay_ms
+        for folder in [name for name, time_ms in image.deleted_folders.items() if time_ms <= cutoff_ms]:
+            try:
+                objects = await self.store.list_objects(f"{image.cluster_id}/{folder}")
+                for each in objects:
+                    await self.store.delete(each.name)
+                if not objects:  # otherwise the next listing shows whether something arrived late
+                    await self.commits.send(
+                        AlterTiersRequest(url=image.tier_store.url, emptied_folders=[folder])
+                    )
+            except (BucketError, StreamkeepError) as error:
+                _logger.warning("could not empty the bucket's folder %s, will retry: %s", folder, error)
+                return

@@ -1,0 +1,186 @@
+"""Assembles a broker's tiered storage, and runs its background tasks once the cluster has a bucket."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from random import Random
+
+from streamkeep_broker.log.background.heavy_work import HeavyWork
+from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.log.partition_log import Key
+from streamkeep_broker.tier.commits import Commits, Coordinator
+from streamkeep_broker.tier.downloads import Downloads
+from streamkeep_broker.tier.partition_tier import PartitionTier, Replica
+from streamkeep_broker.tier.pointers import Pointers
+from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.store import Store
+from streamkeep_broker.tier.sweeper import Sweeper
+from streamkeep_broker.tier.uploader import Uploader
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.seams import Clock
+from streamkeep_common.seams.bucket import BucketError, BucketOpener
+from streamkeep_common.settings import BrokerSettings
+from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
+from streamkeep_common.tier.names import marker_name, new_token, partition_folder
+from streamkeep_proto.v1.coordinator_pb2 import AlterTiersRequest
+
+TICK_S = 0.5
+"""How often the tiered partitions are looked at. A wake-up brings that forward."""
+PAUSE_S = 0.02
+PARTITIONS_PER_TURN = 100
+MARKER_CHECK_S = 30.0
+MARKER_RETRY_S = 1.0
+UPLOADS_AT_ONCE = 2
+
+
+@dataclass(kw_only=True)
+class Tiers:
+    """The tiers of this broker's replicas. `on_thread` verifies uploads that are too small for a process."""
+
+    settings: BrokerSettings
+    logs: LogManager
+    coordinator: Coordinator
+    image: Callable[[], ClusterImage]
+    open_bucket: BucketOpener
+    on_thread: HeavyWork
+    clock: Clock
+    rng: Random
+    on_failure: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
+        settings, clock, expiry = self.settings, self.clock, self.logs.retention_clock
+        self._tiers: dict[Key, PartitionTier] = {}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._is_stopped = False
+        self._next_image = asyncio.Event()
+        self._look, self._propose, self._check = AutoResetEvent(), AutoResetEvent(), AutoResetEvent()
+        self.store = Store(self.open_bucket, self.image, clock, rate_bytes=settings.tier_upload_rate_bytes)
+        self.downloads = Downloads(clock, limit_bytes=settings.tier_cache_bytes, on_failure=self.on_failure)
+        commits = self._commits = Commits(self.coordinator, settings.id, self._wait_for_image)
+        self._pointers = Pointers(
+            commits=commits,
+            clock=clock,
+            retention_clock=expiry,
+            retention_check_s=settings.retention_check_ms / 1000,
+        )
+        self._sweeper = Sweeper(
+            store=self.store,
+            commits=commits,
+            image=self.image,
+            clock=clock,
+            retention_clock=expiry,
+            rng=self.rng,
+        )
+        self._uploader = Uploader(
+            store=self.store,
+            commits=commits,
+            logs=self.logs,
+            on_thread=self.on_thread,
+            image=self.image,
+            clock=clock,
+            rng=self.rng,
+        )
+
+    def __iter__(self) -> Iterator[PartitionTier]:
+        return iter(list(self._tiers.values()))
+
+    def update(self, replica: Replica, image: ClusterImage) -> PartitionTier | None:
+        """Apply the metadata to a replica's tier, and return the tier if it has one."""
+        log = replica.log
+        tier = self._tiers.get(log.key)
+        if tier is None or tier.replica is not replica:
+            if not image.topics[log.topic_id].is_tiered:
+                return None
+            folder = partition_folder(image.cluster_id, log.topic, log.topic_id, log.partition)
+            remote = RemoteLog(log, folder, self.store, self.downloads)
+            tier = self._tiers[log.key] = PartitionTier(replica, remote, self.logs, on_wanted=self.wake)
+        tier.apply(image, self.clock.now_ms())
+        return tier
+
+    def forget(self, key: Key) -> None:
+        """Forget a replica that this broker no longer hosts."""
+        if (tier := self._tiers.pop(key, None)) is not None:
+            tier.leading()  # fails its deletions
+
+    def wake(self) -> None:
+        self._look.set()
+        self._propose.set()
+
+    def image_changed(self, before: ClusterImage, after: ClusterImage) -> None:
+        """Call this after the replicas have applied a change of the metadata."""
+        if after.tier_store is None:
+            return
+        self._next_image.set()
+        self._next_image.clear()
+        if after.tier_store is not before.tier_store:
+            self._check.set()
+            for tier in self:
+                self.update(tier.replica, after)
+        if not self._tasks and not self._is_stopped:
+            loops = [self._watch_partitions(), self._commit_pointers(), self._watch_marker(), self._sweep()]
+            loops += [self._uploader.work() for _ in range(UPLOADS_AT_ONCE)]
+            self._tasks = [run_watched(each, self.on_failure) for each in loops]
+
+    async def stop(self) -> None:
+        self._is_stopped = True
+        await cancel_and_wait(*self._tasks)
+        await self.downloads.stop()
+        await self.on_thread.close()
+        await self.store.close()
+
+    async def _wait_for_image(self, index: int) -> None:
+        while self.image().index < index:
+            await self._next_image.wait()
+
+    async def _watch_partitions(self) -> None:
+        while True:
+            for number, tier in enumerate(self, start=1):
+                if self._tiers.get(tier.log.key) is tier:
+                    tier.apply(self.image(), self.clock.now_ms())  # leases expire, and followers catch up
+                    if (leading := tier.leading()) is not None:
+                        with suppress(OSError):  # a roll that the disk refuses is tried again
+                            self._uploader.look_at(tier, leading)
+                if number % PARTITIONS_PER_TURN == 0:
+                    await asyncio.sleep(0)
+            await self._rest(self._look.wait)
+
+    async def _commit_pointers(self) -> None:
+        while True:
+            await self._pointers.commit_due(self)
+            await self._rest(self._propose.wait)
+
+    async def _rest(self, wait: Callable[[float], Awaitable[bool]]) -> None:
+        """Wait for the next round. Rounds over many partitions are rarer."""
+        await self.clock.sleep(PAUSE_S + len(self._tiers) / 2_000)
+        await wait(TICK_S)
+
+    async def _watch_marker(self) -> None:
+        while True:
+            store = self.image().tier_store
+            if store is not None and not store.marker and self._is_first_broker():
+                name = marker_name(new_token(self.rng))
+                with suppress(BucketError, StreamkeepError):  # the store reports its problem
+                    self._commits.check_open()
+                    await self.store.write_marker(store.url, name)
+                    await self._commits.send(AlterTiersRequest(url=store.url, marker=name))
+            elif store is not None:
+                await self.store.check_marker()
+            await self._check.wait(MARKER_RETRY_S if self.store.problem else MARKER_CHECK_S)
+
+    async def _sweep(self) -> None:
+        while True:
+            await self._sweeper.sweep_due(self)
+            if self._is_first_broker():
+                await self._sweeper.empty_deleted()
+            store = self.image().tier_store
+            await self.clock.sleep(
+                1.0 if store is None else min(max(store.delete_delay_ms / 10_000, 0.5), 10.0)
+            )
+
+    def _is_first_broker(self) -> bool:
+        image = self.image()
+        return next(filter(image.is_live, image.brokers), None) == self.settings.id

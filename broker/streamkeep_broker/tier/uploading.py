@@ -1,0 +1,160 @@
+"""Writes the objects and the manifest of one upload. They are orphans until a pointer names the manifest."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from dataclasses import asdict
+from functools import partial
+from random import Random
+
+from streamkeep_broker.log.background.heavy_work import Fields, HeavyWork
+from streamkeep_broker.log.background.indexing import IndexTask
+from streamkeep_broker.log.background.tasks import DAMAGED, INDEX
+from streamkeep_broker.log.compaction.segment_frames import file_of
+from streamkeep_broker.log.producers.aborted_index import AbortedIndex
+from streamkeep_broker.log.segment.file_cache import FileClosedError
+from streamkeep_broker.log.segment.segment import Segment
+from streamkeep_broker.tier.partition_tier import PartitionTier
+from streamkeep_broker.tier.planning import Plan
+from streamkeep_broker.tier.store import Store
+from streamkeep_common.errors import CorruptLogError, StorageFailedError
+from streamkeep_common.limits import MIB
+from streamkeep_common.seams import Clock
+from streamkeep_common.tier.manifests import epoch_at
+from streamkeep_common.tier.names import NO_PARENT, ManifestName, new_token, object_name, parse_manifest_name
+from streamkeep_common.tier.objects import BLOCK_BYTES, OBJECT_BYTES, check_object, encode_index
+from streamkeep_common.tier.sealing import DamagedObjectError, seal
+from streamkeep_proto.v1.metadata_pb2 import TierOutcome
+from streamkeep_proto.v1.tier_pb2 import TierBlock, TierEntry, TierIndex, TierManifest
+
+SMALL_BYTES = 4 * MIB
+"""Segments of this total size are verified on a thread, since starting a process would cost more."""
+
+
+class Upload:
+    """One attempt to write the next generation of a partition's tier, under names of its own.
+
+    It copies what it needs from the log's state when it is created, because the log may change meanwhile.
+    """
+
+    def __init__(
+        self,
+        tier: PartitionTier,
+        covered: TierManifest,
+        plan: Plan,
+        *,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._tier, self._log, self._plan = tier, tier.log, plan
+        self._store, self._clock, self._rng = store, clock, rng
+        pointer, log = tier.pointer, tier.log
+        self.generation = pointer.generation + 1
+        parent = parse_manifest_name(pointer.manifest)
+        name = ManifestName(
+            self.generation, new_token(rng), parent.token if parent else NO_PARENT, pointer.committed_at_ms
+        )
+        self.manifest = TierManifest(
+            start_offset=plan.from_offset, end_offset=plan.from_offset, is_backup_only=pointer.is_backup_only
+        )
+        if not plan.starts_over:
+            self.manifest.CopyFrom(covered)
+        self.manifest.name = str(name)
+        self._aborted = AbortedIndex(log.transactions.aborted.since(plan.from_offset))
+        self._segments = {each.base_offset: each for each in plan.segments}
+        if plan.segments:
+            self._add_epochs(plan.segments[-1].next_offset)
+            if log.compacted.compacted_end > plan.from_offset:
+                self.manifest.compacted_end = max(self.manifest.compacted_end, log.compacted.compacted_end)
+
+    def _add_epochs(self, end_offset: int) -> None:
+        manifest, epochs = self.manifest, self._log.leader_epochs
+        latest = epoch_at(manifest, manifest.end_offset - 1)
+        first = (epochs.at(manifest.end_offset), manifest.end_offset)
+        for epoch, start_offset in (first, *epochs.starts):
+            if epoch > latest and manifest.end_offset <= start_offset < end_offset:
+                manifest.epochs.add(leader_epoch=epoch, start_offset=start_offset)
+                latest = epoch
+
+    async def write(self, in_process: HeavyWork, on_thread: HeavyWork) -> None:
+        """Write the objects, and then the manifest. Raises BucketError, StreamkeepError or OSError."""
+        if self._plan.segments:
+            is_small = sum(each.size for each in self._plan.segments) <= SMALL_BYTES
+            async with aclosing(self._index(on_thread if is_small else in_process)) as results:
+                async for result in results:
+                    await self._write_object(result)
+        await self._store.put(self._tier.remote.key(self.manifest.name), seal(self.manifest))
+
+    def _index(self, work: HeavyWork) -> AsyncGenerator[Fields, None]:
+        task = IndexTask(
+            directory=str(self._log.path),
+            segments=[file_of(each) for each in self._plan.segments],
+            from_offset=self._plan.from_offset,
+            open_transactions=[
+                (it.producer_id, it.producer_epoch, it.first_offset) for it in self.manifest.outcomes
+            ],
+            object_bytes=OBJECT_BYTES,
+            block_bytes=BLOCK_BYTES,
+        )
+        return work.do({"kind": INDEX, "task": asdict(task), "rate_bytes": -1})
+
+    async def _write_object(self, result: Fields) -> None:
+        if DAMAGED in result:
+            self._check_unchanged(*self._plan.segments)
+            self._log.owner.log_damaged(result[DAMAGED])
+            raise CorruptLogError(f"{self._log.name} is damaged, and is not uploaded: {result[DAMAGED]}")
+        index = TierIndex(blocks=[TierBlock(**each) for each in result["blocks"]])
+        first, last, manifest = index.blocks[0], index.blocks[-1], self.manifest
+        if manifest.objects and first.base_offset != manifest.end_offset:
+            raise StorageFailedError(f"no batch of {self._log.name} begins at offset {manifest.end_offset}")
+        for producer_id, first_offset, marker_offset in self._aborted.overlapping(
+            first.base_offset, last.end_offset
+        ):
+            index.aborted.add(producer_id=producer_id, first_offset=first_offset, marker_offset=marker_offset)
+        trailer = encode_index(index)
+        entry = TierEntry(
+            name=object_name(first.base_offset, self.generation, new_token(self._rng)),
+            base_offset=first.base_offset,
+            end_offset=last.end_offset,
+            frames_bytes=last.position + last.size_bytes,
+            size_bytes=last.position + last.size_bytes + len(trailer),
+            largest_timestamp_ms=max(each.largest_timestamp_ms for each in index.blocks),
+            upload_time_ms=self._clock.now_ms(),
+        )
+        data = await self._read(self._segments[result["segment"]], result["position"], entry, trailer)
+        await self._store.put(self._tier.remote.key(entry.name), data)
+        manifest.objects.append(entry)
+        manifest.end_offset = entry.end_offset
+        aborted = {each.producer_id for each in index.aborted if each.marker_offset >= entry.end_offset}
+        del manifest.outcomes[:]
+        manifest.outcomes.extend(
+            TierOutcome(
+                producer_id=producer,
+                producer_epoch=epoch,
+                first_offset=offset,
+                is_aborted=producer in aborted,
+            )
+            for producer, epoch, offset in result["open"]
+        )
+
+    async def _read(self, segment: Segment, position: int, entry: TierEntry, trailer: bytes) -> bytes:
+        """Return the whole object, having checked that its frames are those that were verified."""
+        self._check_unchanged(segment)
+        try:
+            data = await self._log.run(partial(_read_object, segment, position, entry, trailer))
+        except (DamagedObjectError, FileClosedError) as error:
+            raise StorageFailedError(f"{segment.path} changed during its upload") from error
+        self._check_unchanged(segment)
+        return data
+
+    def _check_unchanged(self, *segments: Segment) -> None:
+        if not self._log.still_has(segments):
+            raise StorageFailedError(f"{self._log.name} changed during its upload")
+
+
+def _read_object(segment: Segment, position: int, entry: TierEntry, trailer: bytes) -> bytes:
+    data = b"".join((segment.file.read(position, entry.frames_bytes), trailer))  # `+` would hold the GIL
+    check_object(entry, data, entry.name)
+    return data

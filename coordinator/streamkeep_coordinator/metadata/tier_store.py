@@ -1,0 +1,128 @@
+"""Commands that name the cluster's bucket and lease it to backups, and the rules for topics that use it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from streamkeep_common.bucket_urls import checked_bucket_url
+from streamkeep_common.errors import InternalTopicError, InvalidRequestError, InvalidSettingError
+from streamkeep_common.image import TIER_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.settings.topic import TIER_SETTINGS
+from streamkeep_common.tier.names import topic_folder_name
+from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.upgrade import check_level
+from streamkeep_proto.v1.coordinator_pb2 import (
+    EnableTierRequest,
+    EnableTierResponse,
+    LeaseBackupRequest,
+    LeaseBackupResponse,
+)
+from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, TierFolderRecord, TierStoreRecord
+
+DEFAULT_DELETE_DELAY_MS = 7 * 86_400_000
+DELETE_DELAYS_MS = range(1_000, 2**53 + 1)
+MAX_LEASE_MS = 30 * 60_000
+MAX_LEASES = 16
+
+_NOT_ENABLED = "the cluster has no bucket for tiered storage"
+_ENABLE = "Run `streamctl tier enable URL` first."
+
+
+def enable_tier(image: ClusterImage, request: EnableTierRequest) -> Decision[EnableTierResponse]:
+    """Store the bucket's URL and the delete delay. A broker then writes the marker."""
+    check_level(image, TIER_FEATURE_LEVEL, "tiered storage")
+    try:
+        url = checked_bucket_url(request.url)
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from None
+    store = TierStoreRecord(delete_delay_ms=DEFAULT_DELETE_DELAY_MS)
+    if image.tier_store is not None:
+        store.CopyFrom(image.tier_store)
+    if url != store.url and not request.is_moved:
+        if _has_objects(image):
+            raise InvalidRequestError(
+                f"the cluster already has objects in {store.url}",
+                advice="Copy all of them to the new URL, and then enable it as moved.",
+            )
+        store.marker = ""
+    store.url = url
+    if request.HasField("delete_delay_ms"):
+        if request.delete_delay_ms not in DELETE_DELAYS_MS:
+            raise InvalidRequestError(
+                f"the delete delay must be from 1 s to 2^53 ms, not {request.delete_delay_ms} ms"
+            )
+        store.delete_delay_ms = request.delete_delay_ms
+    draft = Draft(image)
+    if store != image.tier_store:
+        draft.write(MetadataRecord(tier_store=store))
+    return draft.decide(EnableTierResponse(store=store), validate_only=request.validate_only)
+
+
+def lease_backup(
+    image: ClusterImage, request: LeaseBackupRequest, *, now_ms: int
+) -> Decision[LeaseBackupResponse]:
+    """Take, renew or end a backup's lease, and forget the leases that have expired."""
+    store = changeable_store(image)
+    if len(request.lease_id) != ID_BYTES:
+        raise InvalidRequestError(f"lease_id has {len(request.lease_id)} bytes, not {ID_BYTES}")
+    if not 0 <= request.duration_ms <= MAX_LEASE_MS:
+        raise InvalidRequestError(f"a backup lease lasts 0 to {MAX_LEASE_MS} ms, not {request.duration_ms}")
+    others = [it for it in store.leases if it.lease_id != request.lease_id and it.expires_at_ms > now_ms]
+    del store.leases[:]
+    store.leases.extend(others)
+    expires_at_ms = now_ms + request.duration_ms
+    if request.duration_ms:
+        if len(others) >= MAX_LEASES:
+            raise InvalidRequestError(f"{MAX_LEASES} backups are already in progress")
+        store.leases.add(lease_id=request.lease_id, expires_at_ms=expires_at_ms)
+    elif request.is_complete:
+        store.last_backup_ms = now_ms
+    return Decision((MetadataRecord(tier_store=store),), LeaseBackupResponse(expires_at_ms=expires_at_ms))
+
+
+def changeable_store(image: ClusterImage) -> TierStoreRecord:
+    """Return a copy of the cluster's record. Raises InvalidRequestError if it has none."""
+    if image.tier_store is None:
+        raise InvalidRequestError(_NOT_ENABLED, advice=_ENABLE)
+    store = TierStoreRecord()
+    store.CopyFrom(image.tier_store)
+    return store
+
+
+def without_idle_tier_settings(
+    image: ClusterImage, settings: Mapping[str, str], kafka_configs: Mapping[str, str]
+) -> dict[str, str]:
+    """Leave out the tier settings that a Kafka client gives below their feature level, unless `tier=on`.
+
+    Provisioning tools set them on every topic. Only their text is stored then, as for other idle configs.
+    """
+    if image.feature_level >= TIER_FEATURE_LEVEL or not kafka_configs or settings.get("tier") == "on":
+        return dict(settings)
+    return {name: value for name, value in settings.items() if name not in TIER_SETTINGS}
+
+
+def check_tier_settings(image: ClusterImage, topic: TopicImage, settings: Mapping[str, str]) -> None:
+    """Raise an error unless the topic may be given these settings."""
+    for name in sorted(TIER_SETTINGS.intersection(settings)):
+        check_level(image, TIER_FEATURE_LEVEL, f"setting {name}")
+    if settings.get("tier") != "on":
+        return
+    if topic.internal:
+        raise InternalTopicError(f"{topic.name} is an internal topic and cannot be tiered")
+    if image.tier_store is None:
+        raise InvalidSettingError(f"cannot set tier=on, because {_NOT_ENABLED}", advice=_ENABLE)
+
+
+def deleted_folder(topic: TopicImage, now_ms: int) -> Iterator[MetadataRecord]:
+    """Yield the record that remembers a deleted topic's folder, if it may have one."""
+    if topic.tiers:
+        folder = topic_folder_name(topic.name, topic.topic_id)
+        yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=max(now_ms, 1)))
+
+
+def _has_objects(image: ClusterImage) -> bool:
+    """Return whether the bucket has, or may be about to get, objects other than the marker."""
+    if image.tier_store is None or not image.tier_store.marker:
+        return False
+    return bool(image.deleted_folders) or any(topic.tiers for topic in image.topics.values())
