@@ -13,30 +13,27 @@ WORKDIR /src
 # What changes seldom first: the libraries, in the versions that uv.lock names.
 COPY pyproject.toml uv.lock README.md LICENSE ./
 RUN /opt/uv/bin/uv sync --quiet --no-cache --frozen --no-dev --all-extras --no-install-project
+
+# A wheel that is built beside a C compiler has the faster form of the converter of Kafka records.
+FROM ${COMPILER} AS compile
+ARG SSL_CERT_FILE
+ENV UV_PYTHON_DOWNLOADS=never UV_LINK_MODE=copy
+COPY --from=build /opt/uv/bin/uv /opt/uv/bin/uv
+WORKDIR /src
+COPY pyproject.toml README.md LICENSE ./
+COPY scripts/build_backend.py scripts/compile_rows.py scripts/
 COPY protos protos
 COPY common common
 COPY client client
 COPY coordinator coordinator
 COPY broker broker
 COPY cli cli
-RUN /opt/uv/bin/uv sync --quiet --no-cache --frozen --no-dev --all-extras --no-editable \
- && /opt/streamkeep/bin/python -m compileall -q -j 0 /opt/streamkeep/lib
-
-# The converter of Kafka records is faster when mypyc has compiled it.
-FROM ${COMPILER} AS compile
-ARG SSL_CERT_FILE
-ENV UV_PYTHON_DOWNLOADS=never UV_PROJECT_ENVIRONMENT=/opt/mypyc UV_LINK_MODE=copy
-COPY --from=build /opt/uv/bin/uv /opt/uv/bin/uv
-WORKDIR /src
-COPY pyproject.toml uv.lock ./
-RUN /opt/uv/bin/uv sync --quiet --no-cache --frozen --only-group compile
-COPY broker broker
-COPY scripts/compile_rows.py ./
-RUN PYTHONPATH=broker /opt/mypyc/bin/python compile_rows.py --directory /compiled
+RUN /opt/uv/bin/uv build --no-cache --wheel --out-dir /wheel
 
 FROM build AS install
-COPY --from=compile /compiled /compiled
-RUN cp /compiled/* /opt/streamkeep/lib/python3*/site-packages/ \
+COPY --from=compile /wheel /wheel
+RUN /opt/uv/bin/uv pip install --quiet --no-cache --no-deps --python /opt/streamkeep/bin/python /wheel/*.whl \
+ && /opt/streamkeep/bin/python -m compileall -q -j 0 /opt/streamkeep/lib \
  && /opt/streamkeep/bin/python -c "from streamkeep_broker.kafka.records.compiled import form; assert form() == 'compiled'"
 
 FROM ${BASE}

@@ -21,7 +21,7 @@ def version(invocation: Invocation) -> None:
     """Show the versions of Streamkeep and its parts.
 
     `kafka-converter` is `compiled` or `python`: the form in which a broker from this installation converts
-    the records of Kafka clients.
+    the records of Kafka clients. It is compiled, and faster, if the package was built beside a C compiler.
     """
     from streamkeep_broker.kafka.records import compiled
 

@@ -40,7 +40,10 @@ def console_of(line, home, exit_code=ExitCode.INTERRUPTED, **variables):
     assert process.returncode == exit_code, said
 
 
-def test_the_demo_from_a_wheel_serves_all_assets_flights_a_slow_group_and_an_application(tmp_path):
+def test_the_demo_from_a_wheel_serves_all_assets_flights_a_slow_group_and_an_application(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setenv("STREAMKEEP_PURE_PYTHON", "1")  # Compiling takes time, and has its own tests.
     (wheel,) = WheelBuilder(str(ROOT)).build(directory=str(tmp_path), versions=["standard"])
     site = tmp_path / "site"
     with zipfile.ZipFile(wheel) as archive:

@@ -1,4 +1,4 @@
-"""Loads the record conversion module `rows`, or a copy that scripts/compile_rows.py has compiled with mypyc.
+"""Loads the record conversion module `rows`, or the copy that mypyc compiled when the wheel was built.
 
 The copy's module name contains a hash of rows.py, so an outdated copy is never loaded.
 """
