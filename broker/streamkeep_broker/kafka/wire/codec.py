@@ -13,6 +13,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import Any, NamedTuple
 
+from streamkeep_broker.kafka.wire.direct import direct_reader, direct_writer
 from streamkeep_broker.kafka.wire.primitives import (
     INT16,
     INT32,
@@ -51,6 +52,12 @@ class _Step(NamedTuple):
 @cache
 def codec_of(cls: type, version: int, *, is_flexible: bool) -> Codec:
     """Return the codec of a message version. Flexible versions have compact lengths and tagged fields."""
+    read, write = derived_codec(cls, version, is_flexible=is_flexible)
+    return Codec(direct_reader(cls, version, read), direct_writer(cls, version, write))
+
+
+def derived_codec(cls: type, version: int, *, is_flexible: bool) -> Codec:
+    """Return the codec that follows from a structure's declaration, even if `direct` has a faster one."""
     fields = fields_of(cls, version)
     codecs = {each.name: _value(each, each.kind, version, is_flexible=is_flexible) for each in fields}
     steps: list[_Step] = []
@@ -105,6 +112,8 @@ def _one_field(name: str, codec: Codec) -> _Step:
 
 def _tagged_fields(known: dict[int, tuple[Field, Codec]]) -> _Step:
     def read(reader: Reader, values: dict[str, Any]) -> None:
+        if reader.skip_zero():
+            return
         for tag, _size in reader.tagged_fields():
             if tag in known:
                 field, codec = known[tag]

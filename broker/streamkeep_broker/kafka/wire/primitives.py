@@ -45,6 +45,12 @@ class Reader:
         except UnicodeDecodeError:
             raise MalformedError("a string is not valid UTF-8") from None
 
+    def skip_zero(self) -> bool:
+        """Skip the next byte if it is zero, as the number of tagged fields nearly always is."""
+        is_zero = self._data.startswith(b"\0", self.position)
+        self.position += is_zero
+        return is_zero
+
     def varint(self) -> int:
         """Read an unsigned varint."""
         value = 0
