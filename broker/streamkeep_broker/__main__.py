@@ -4,25 +4,51 @@ from __future__ import annotations
 
 import logging
 import resource
+import sys
 from dataclasses import replace
 from typing import Any
 
 from streamkeep_broker.broker import Broker
 from streamkeep_broker.log.background.heavy_process import HeavyProcess
+from streamkeep_broker.log.directories.shard_directories import check_no_shard_is_abandoned
 from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.limits import MIB
 from streamkeep_common.record_network import RecordNetwork, RecordPort
 from streamkeep_common.seams import Network
+from streamkeep_common.seams.real.disk import RealDisk
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.server.main import main
 from streamkeep_common.server.memory_limit import memory_limit_bytes
+from streamkeep_common.server.process import is_supervised
+from streamkeep_common.server.supervisor import supervise
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
+from streamkeep_common.settings.shards import shard_id, shard_overrides
 
 OWN_BYTES = 128 * MIB
 """Approximate memory use of a broker with a few thousand partitions, excluding in-flight requests."""
 
 _logger = logging.getLogger(__name__)
+
+
+def _run_shards(settings: BrokerSettings) -> None:
+    """Become the supervisor if there are several shards, and otherwise return.
+
+    Each shard gets this process's arguments and environment, and then flags for what is its own.
+    """
+    if is_supervised():
+        return
+    check_no_shard_is_abandoned(RealDisk(), settings)
+    if settings.shards == 1:
+        return
+    commands = {}
+    for shard, overrides in enumerate(shard_overrides(settings)):
+        flags = [f"{BROKER_SETTINGS[name].flag}={text}" for name, text in overrides.items()]
+        command = [sys.executable, "-P", "-m", "streamkeep_broker", *sys.argv[1:], *flags]
+        commands[f"broker {shard_id(settings.id, shard)}"] = command
+    limit_bytes = memory_limit_bytes()
+    _check_memory(settings.max_in_flight_bytes, limit_bytes and limit_bytes // settings.shards)
+    supervise(commands)
 
 
 def _broker(settings: BrokerSettings, **seams: Any) -> Broker:
@@ -72,4 +98,4 @@ def _check_memory(in_flight_bytes: int, limit_bytes: int | None) -> None:
 
 if __name__ == "__main__":
     keep_freed_memory()
-    main(BROKER_SETTINGS, BrokerSettings.of, _broker, _wires)
+    main(BROKER_SETTINGS, BrokerSettings.of, _broker, _wires, _run_shards)

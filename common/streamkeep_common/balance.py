@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from streamkeep_common.limits import SHARD_ID_STEP
+
 Replicas = tuple[int, ...]
 
 TOLERATED_COUNT = 3
@@ -29,6 +31,18 @@ class Broker(Protocol):
     def draining(self) -> bool: ...
 
 
+def siblings(brokers: Iterable[Broker]) -> dict[int, frozenset[int]]:
+    """Return the other shards of each broker's machine, for the brokers that have any.
+
+    Shards are recognized by their common rack, and by ids that differ by multiples of SHARD_ID_STEP.
+    """
+    machines: dict[tuple[str, int], set[int]] = {}
+    for each in brokers:
+        if each.rack:
+            machines.setdefault((each.rack, each.broker_id % SHARD_ID_STEP), set()).add(each.broker_id)
+    return {each: frozenset(ids - {each}) for ids in machines.values() if len(ids) > 1 for each in ids}
+
+
 class Racks:
     """The racks of a cluster. A broker without a rack is a rack of its own.
 
@@ -40,7 +54,9 @@ class Racks:
         self._rack_of: dict[int, str | int] = {}
         self._sizes: Counter[str | int] = Counter()
         self.members: dict[int, None] = {}
-        for broker in sorted(brokers, key=lambda each: each.broker_id):
+        brokers = sorted(brokers, key=lambda each: each.broker_id)
+        self.siblings = siblings(brokers)
+        for broker in brokers:
             rack = self._rack_of[broker.broker_id] = broker.rack or broker.broker_id
             if not broker.draining:
                 self.members[broker.broker_id] = None
@@ -56,7 +72,11 @@ class Racks:
         return 0 if old == new else racks.count(old) - racks.count(new) - 1
 
     def allows(self, replicas: Sequence[int], source: int, destination: int) -> bool:
-        """Return whether a replica can move to `destination` without crowding a rack."""
+        """Return whether a replica can move to `destination` without crowding a rack or a machine."""
+        if destination in self.siblings:
+            joined = self.siblings[destination].intersection(replicas) - {source}
+            if len(joined) > len(self.siblings.get(source, frozenset()).intersection(replicas)):
+                return False
         return destination not in replicas and self.gain(replicas, source, destination) >= 0
 
     def is_violated(self, replicas: Sequence[int]) -> bool:

@@ -98,6 +98,14 @@ MAX_TRANSACTION_GROUPS = 100
 MAX_TRANSACTION_OFFSETS_BYTES = 512 * KIB
 """The maximum size of one transaction's offsets and metadata for one group, which form a single record."""
 
+# --- shards ---
+
+MAX_SHARDS = 64
+SHARD_ID_STEP = 1_000
+"""How much higher the broker id of each shard of a machine is than that of the shard before it."""
+SHARD_DIRECTORIES = tuple(f"shard-{shard}" for shard in range(1, MAX_SHARDS))
+"""The names of the further shards' log directories, which lie inside those of shard 0."""
+
 # --- segments ---
 
 MAX_SEGMENT_BYTES = GIB

@@ -189,3 +189,21 @@ def test_the_metrics_and_the_report_show_what_a_rebalance_then_repairs():
     assert (counter.of(cluster.image), reported()) == ((12, True), [("rack", name), ("balance", "replicas")])
     cluster.rebalance()
     assert (counter.of(cluster.image), reported()) == ((0, False), [])
+
+
+@pytest.mark.parametrize("racks", ["abc", "abcd", "aaa", "aab", "aabb", "aaaaa"])
+def test_replicas_stay_on_different_machines_when_the_machines_get_shards(racks):
+    cluster = PlacedCluster(racks)
+    cluster.create(24, 3)
+    for shard in (1, 2, 3):
+        for machine, rack in enumerate(racks, 1):
+            cluster.add(rack, machine + 1000 * shard)
+        cluster.create(50, 3)
+        cluster.rebalance()
+
+        assert all(len({number % 1000 for number in each.replicas}) == 3 for each in cluster.partitions)
+        assert not crowded(cluster)
+        assert set(cluster.image.replica_counts) == set(cluster.members)
+        check_failover(cluster)
+        assert cluster.survey() == (frozenset(), None, None)
+        assert cluster.plan() == []

@@ -57,8 +57,8 @@ class PlacedCluster:
     def members(self):
         return [each.broker_id for each in self.image.brokers.values() if not each.draining]
 
-    def add(self, rack):
-        number = len(self.image.brokers) + 1
+    def add(self, rack, number=None):
+        number = number or len(self.image.brokers) + 1
         record = BrokerRecord(
             broker_id=number, broker_epoch=1, rack=rack, directory_ids=[directory_id(number)]
         )

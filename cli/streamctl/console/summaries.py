@@ -104,8 +104,9 @@ def _of_server(problem: Problem) -> Finding:
     text = problem.problem.rstrip(".")
     if problem.kind == "quorum":
         return Finding("bad", f"There is {text}.", "/cluster", "Cluster")
-    if problem.kind == "rack":
-        return Finding("warn", f"Topic {problem.name} has a {text}.", "/cluster", "Cluster")
+    if problem.kind in ("rack", "machine"):
+        opening = f"Topic {problem.name} has a" if problem.kind == "rack" else "Some"
+        return Finding("warn", f"{opening} {text}.", "/cluster", "Cluster")
     if problem.kind == "balance":
         return Finding("idle", f"The {problem.name} are {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()

@@ -7,14 +7,16 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from streamctl.text import counted
-from streamkeep_common.balance import Replicas, survey
+from streamkeep_common.balance import Replicas, siblings, survey
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo
 
 ADVICE = "run `streamctl cluster rebalance`"
 
 
 class Imbalance(NamedTuple):
-    """One finding. The `kind` is `rack`, which names a topic, or `balance`: `replicas` or `leaders`."""
+    """One finding. The `kind` is `rack`, which names a topic, `balance` (`replicas` or `leaders`), or
+    `machine`.
+    """
 
     kind: str
     name: str
@@ -37,7 +39,30 @@ def imbalances(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) -> li
             most = counted(gap.most, "replica" if name == "replicas" else "partition")
             text = f"uneven: broker {gap.busiest} {verb} {most}, and broker {gap.idlest} {verb} {gap.fewest}"
             found.append(Imbalance("balance", name, f"{text}; {ADVICE}"))
+    if warning := shared_machines(brokers, topics):
+        found.append(Imbalance("machine", "shards", warning))
     return found
+
+
+def shared_machines(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) -> str | None:
+    """Return a warning if any partition has several replicas on the shards of one machine."""
+    others = siblings(brokers)
+    host = {each.broker_id: each.address.rpartition(":")[0] for each in brokers}
+    crowded = []
+    for topic in sorted(topics, key=lambda each: each.name.startswith("__")) if others else ():
+        for number, replicas in enumerate(map(target_replicas, topic.partitions)):
+            pairs = [
+                (a, b) for a in replicas for b in replicas if b in others.get(a, ()) and host[a] == host[b]
+            ]
+            if pairs:
+                crowded.append((topic.name, number, *min(pairs)))
+    if not crowded:
+        return None
+    name, number, one, other = crowded[0]
+    return (
+        f"replicas share a machine in {counted(len(crowded), 'partition')}, and would fail together: brokers "
+        f"{one} and {other} both hold partition {number} of {name}; use at least as many machines as replicas"
+    )
 
 
 def _of_racks(

@@ -103,7 +103,7 @@ async def broker_loads(cluster: Cluster, broker_ids: Sequence[int]) -> dict[int,
 def problems(found: ClusterState) -> list[Problem]:
     """Return the problems of the quorum, brokers and partitions. A replica move is not a problem."""
     placement = [
-        (Notice if kind == "balance" else Lasting)(kind, name, text)
+        (Lasting if kind == "rack" else Notice)(kind, name, text)
         for kind, name, text in imbalances(found.brokers, found.topics)
     ]
     return [*_of_quorum(found.quorum), *_of_brokers(found), *_of_partitions(found.topics), *placement]

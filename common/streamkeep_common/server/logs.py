@@ -28,17 +28,22 @@ class LogFormat(Enum):
 
 
 def configure(
-    *, level: str = "info", log_format: LogFormat = LogFormat.JSON, stream: TextIO | None = None
+    *,
+    level: str = "info",
+    log_format: LogFormat = LogFormat.JSON,
+    stream: TextIO | None = None,
+    server: str = "",
 ) -> None:
     """Replace all log handlers with one that writes to `stream`, which defaults to stderr.
 
-    `level` is the lowest level that is logged: debug, info, warning or error.
+    `level` is the lowest level that is logged: debug, info, warning or error. If `server` is given, every
+    event has it as a field, which tells apart the servers that share a stream.
     """
     out = sys.stderr if stream is None else stream
     handler = logging.StreamHandler(out)
     is_console = log_format is LogFormat.CONSOLE
     handler.setFormatter(
-        _Formatter(_console_renderer(out) if is_console else partial(json.dumps, default=str))
+        _Formatter(_console_renderer(out) if is_console else partial(json.dumps, default=str), server)
     )
     root = logging.getLogger()
     root.handlers[:] = [handler]
@@ -48,9 +53,10 @@ def configure(
 class _Formatter(logging.Formatter):
     """Formats a log record as a structured event that starts with the time, level and logger name."""
 
-    def __init__(self, render: _Render) -> None:
+    def __init__(self, render: _Render, server: str) -> None:
         super().__init__()
         self._render = render
+        self._fields = {"server": server} if server else {}
 
     def format(self, record: logging.LogRecord) -> str:
         moment = datetime.fromtimestamp(record.created, UTC)
@@ -58,6 +64,7 @@ class _Formatter(logging.Formatter):
             "timestamp": moment.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
             "level": record.levelname.lower(),
             "logger": record.name,
+            **self._fields,
             "event": record.getMessage(),
             **{name: value for name, value in vars(record).items() if name not in _NOT_EXTRA},
         }

@@ -98,13 +98,19 @@ def main(
     typed_settings: Callable[[Mapping[str, str]], S],
     server: MakeServer[S],
     transport: Callable[[S, TlsContexts | None], Network] = lambda _, tls: GrpcNetwork(tls),
+    prepare: Callable[[S], None] = lambda _: None,
 ) -> NoReturn:
     """Run a broker or coordinator until SIGTERM or SIGINT. Exits with code 2 if a setting is invalid.
 
-    `transport` creates the network over which the server receives and makes calls.
+    `transport` creates the network over which the server receives and makes calls. `prepare` is called with
+    the settings before anything starts. It may refuse them with a StreamkeepError, or take over the process.
     """
     _replace_closed_streams()
     settings, origins = _configure(table, typed_settings)
+    try:
+        prepare(settings)
+    except StreamkeepError as error:
+        _refuse(table, error)
     if any(each.serves_tls for each in settings.all_listeners):
         _keep_files_from_other_users()
     metrics = Metrics()
@@ -141,12 +147,17 @@ def _configure(
         texts, origins, warnings = _load_settings(table, sys.argv[1:], os.environ)
         settings = typed_settings(texts)
     except StreamkeepError as error:
-        sys.stderr.write(f"streamkeep {table.scope}: {error}\n")
-        sys.exit(2)
-    logs.configure(level=settings.log_level, log_format=logs.LogFormat(settings.log_format))
+        _refuse(table, error)
+    server = f"{table.scope} {settings.id}" if process.is_supervised() else ""
+    logs.configure(level=settings.log_level, log_format=logs.LogFormat(settings.log_format), server=server)
     for warning in warnings:
         _logger.warning("%s", warning)
     return settings, origins
+
+
+def _refuse(table: SettingsTable, error: StreamkeepError) -> NoReturn:
+    sys.stderr.write(f"streamkeep {table.scope}: {error}\n")
+    sys.exit(2)
 
 
 def _in_sections(table: SettingsTable, arguments: Sequence[str]) -> list[str]:

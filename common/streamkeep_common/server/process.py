@@ -27,6 +27,8 @@ from streamkeep_common.tasks import start_task
 
 STOP_SLACK_S: Final = 1.0
 """How long a shutdown may overrun its timeout before the process exits without finishing it."""
+SUPERVISED_VARIABLE: Final = "STREAMKEEP_SUPERVISED"
+"""A supervisor sets this environment variable to 1. Its child then also stops when standard input ends."""
 
 _logger = logging.getLogger(__name__)
 
@@ -59,6 +61,10 @@ class SlowToStop(Protocol):
 
 OnFailure = Callable[[Exception], None]
 Make = Callable[[OnFailure], Component]
+
+
+def is_supervised() -> bool:
+    return os.environ.get(SUPERVISED_VARIABLE) == "1"
 
 
 def run(
@@ -112,6 +118,8 @@ class _Lifecycle:
         self._end: asyncio.Future[None] = loop.create_future()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
+        if is_supervised():
+            loop.add_reader(sys.stdin.fileno(), self._on_input_ended)
         endpoint = MetricsEndpoint(metrics)
         bound = await endpoint.start(metrics_address) if metrics_address else None
         component = make(self._on_failure)
@@ -163,6 +171,14 @@ class _Lifecycle:
         self._signals += 1
         if self._signals > 1:
             os._exit(1)
+        self._request_stop()
+
+    def _on_input_ended(self) -> None:
+        """Stop, because a supervisor never writes: its pipe becomes readable only by being closed."""
+        asyncio.get_running_loop().remove_reader(sys.stdin.fileno())
+        self._request_stop()
+
+    def _request_stop(self) -> None:
         if not self._end.done():
             self._end.set_result(None)
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
-from streamkeep_common.limits import GIB, KIB, MAX_MESSAGE_BYTES, MIB
+from streamkeep_common.limits import GIB, KIB, MAX_MESSAGE_BYTES, MAX_SHARDS, MIB
 from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
 from streamkeep_common.settings.listeners import (
@@ -62,6 +62,14 @@ BROKER_SETTINGS = SettingsTable(
             Text(),
             "",
             "The broker's failure domain. The replicas of a partition are spread across racks.",
+        ),
+        (
+            "shards",
+            Integer(1, MAX_SHARDS),
+            "1",
+            "How many brokers this command runs, to use more cores. Shard k has the id plus 1000 k, each "
+            "fixed port plus 10 k, and the subdirectory shard-k of each log directory; shard 0 has the "
+            "configured ones. All have one rack, by default broker-ID. Limits apply to each shard.",
         ),
         METRICS_LISTEN,
         LOG_LEVEL,
@@ -306,6 +314,7 @@ class BrokerSettings(AuthorizationSettings):
     coordinators: tuple[str, ...]
     data_dirs: tuple[Path, ...]
     rack: str
+    shards: int
     metrics_listen: str
     log_level: Literal["debug", "info", "warning", "error"]
     log_format: Literal["json", "console"]

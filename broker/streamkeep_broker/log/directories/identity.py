@@ -16,7 +16,7 @@ from pathlib import Path
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.errors import ClusterMismatchError, StreamkeepError
-from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.limits import ID_BYTES, SHARD_DIRECTORIES
 from streamkeep_common.seams import Disk, DiskLock, make_directories_durably
 from streamkeep_proto.v1 import errors_pb2
 
@@ -28,9 +28,9 @@ BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 _TITLE = "streamkeep log directory 1"
 _JOURNAL_TITLE = "streamkeep log directory 2"
 """The title if the directory has a journal. A version that would not replay it refuses this title."""
-# Entries that a new log directory may already contain: the file system's own, and those left by a first start
-# that was interrupted before it wrote the identity file.
-_HARMLESS = frozenset({"lost+found", LOCK_NAME, f"{IDENTITY_NAME}.tmp"})
+# Entries that a new log directory may already contain: the file system's own, other shards' directories,
+# and those left by a first start that was interrupted before it wrote the identity file.
+_HARMLESS = frozenset({"lost+found", LOCK_NAME, f"{IDENTITY_NAME}.tmp", *SHARD_DIRECTORIES})
 _NO_ACCESS = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EEXIST, errno.ENOTDIR)
 
 _logger = logging.getLogger(__name__)

@@ -35,6 +35,7 @@ from streamkeep_broker.log.sealed_text import BrokenSealError
 from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.errors import StorageFailedError
+from streamkeep_common.limits import SHARD_DIRECTORIES
 from streamkeep_common.seams import Disk, FileSystem, Workers
 from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 
@@ -171,7 +172,7 @@ def list_logs(disk: Disk, path: Path) -> Found:
             _logger.warning("%s is a damaged journal that is no longer used; remove it", path / name)
         elif (parsed := parse_directory_name(name)) is not None:
             found.logs[name] = FoundLog(parsed, found.checkpoints.get(name, BEGINNING))
-        elif name not in _OTHER_NAMES and not name.endswith(".tmp"):
+        elif name not in _OTHER_NAMES and name not in SHARD_DIRECTORIES and not name.endswith(".tmp"):
             _logger.warning("ignoring %s: it is not a partition directory", path / name)
     return found
 

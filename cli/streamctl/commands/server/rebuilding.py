@@ -41,7 +41,7 @@ def inventory(invocation: Invocation, /, *, directories: tuple[Path, ...]) -> No
     """
     from streamkeep_common.inventory import to_json
 
-    found = [_of_directory(each) for each in directories]
+    found = [each for path in directories for each in _of_directory(path)]
     columns = ("DIRECTORY", "CLUSTER", "EPOCH", "BROKER", "LOGS")
     rows = [
         (each.path, each.cluster_id, each.cluster_epoch, each.broker_id, len(each.logs)) for each in found
@@ -120,18 +120,21 @@ def _check_address(address: str) -> None:
         raise click.BadParameter(f"'{address}' is not HOST:PORT", param_hint="--address")
 
 
-def _of_directory(path: Path) -> Inventory:
+def _of_directory(path: Path) -> list[Inventory]:
+    """Return the inventories of a log directory, and of the shards inside it that hold replicas."""
     from streamkeep_broker.log.directories.inventory import take_inventory
+    from streamkeep_broker.log.directories.shard_directories import shards_with_logs
     from streamkeep_common.seams.real.disk import RealDisk
 
-    return take_inventory(RealDisk(), path.absolute())
+    disk, path = RealDisk(), path.absolute()
+    return [take_inventory(disk, each) for each in (path, *shards_with_logs(disk, path).values())]
 
 
 def _of_source(path: Path) -> list[Inventory]:
     from streamkeep_common.inventory import from_json
 
     if path.is_dir():
-        return [_of_directory(path)]
+        return _of_directory(path)
     with path.open("rb") as file:
         text = file.read(MAX_FILE_BYTES)
     try:

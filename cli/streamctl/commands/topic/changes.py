@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from streamctl.cluster import Cluster
 from streamctl.commands.partition.planned import PlannedMove, resize
 from streamctl.errors import CommandError, exit_code_for
+from streamctl.reports.balance import shared_machines
 from streamctl.reports.table import Table
 from streamctl.text import counted, setting_text
-from streamkeep_common.errors import from_proto
+from streamctl.ui.output import note
+from streamkeep_common.balance import siblings
+from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicListing, TopicOutcome
 
@@ -106,13 +110,24 @@ async def create_topic(
     """Create a topic. Raises CommandError if the topic `like` does not exist."""
     if like is not None:
         wanted = wanted.like(await cluster.topic(like))
-    return await cluster.admin.create_topic(
+    outcome = await cluster.admin.create_topic(
         name,
         partitions=wanted.partitions or 0,
         replication_factor=wanted.replication_factor or 0,
         settings=wanted.settings,
         validate_only=validate_only,
     )
+    if outcome.replication_factor > 1 and not validate_only:
+        await _warn_of_shared_machines(cluster, name)
+    return outcome
+
+
+async def _warn_of_shared_machines(cluster: Cluster, name: str) -> None:
+    with suppress(StreamkeepError):  # The topic exists, even if its creator may not describe the cluster.
+        brokers = (await cluster.admin.describe_cluster()).brokers
+        topics = await cluster.admin.describe_topics([name]) if siblings(brokers) else []
+        if warning := shared_machines(brokers, topics):
+            note(f"Warning: {warning}.")
 
 
 def deletion_question(topics: Sequence[TopicListing]) -> str:

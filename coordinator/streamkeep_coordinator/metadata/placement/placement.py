@@ -1,8 +1,9 @@
 """Spreads new and reassigned replicas, and their leaders, across brokers, racks and log directories.
 
 The algorithm is greedy and places one replica at a time. Racks come first: a replica goes to a rack that has
-the fewest of its partition, even if that rack is down. It then balances the topic first and the cluster
-second, and breaks ties by lowest broker id, so that placement is deterministic.
+the fewest of its partition, even if that rack is down, and there to a machine that has none. It then balances
+the topic first and the cluster second, and breaks ties by lowest broker id, so that placement is
+deterministic.
 
 A partition's second replica is its leader's *successor*. No broker may be the successor for too many of one
 leader's partitions, in all topics together, so that many brokers share the load of one that fails.
@@ -11,7 +12,8 @@ leader's partitions, in all topics together, so that many brokers share the load
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import partial
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import groupby
 from typing import NamedTuple
@@ -219,6 +221,8 @@ class Placement:
             counts = self._successors_of(chosen[0].broker_id)
             limit = self._racks.successor_limit(chosen[0].broker_id, counts.total())
             tests.insert(0, lambda each: each in taken or counts[each] + 1 >= limit)
+        if near := {each for broker in chosen for each in self._racks.siblings.get(broker.broker_id, ())}:
+            tests = [*(partial(_is_near_or, near, test) for test in tests), *tests]
         for queues in self._as_followers.by_preference(chosen, live_only=live_only):
             for is_excluded in tests:
                 if found := [each for queue in queues if (each := queue.least(is_excluded))]:
@@ -252,6 +256,11 @@ class Placement:
     def _follower_load(self, broker: BrokerImage) -> tuple[int, ...]:
         key = broker.broker_id
         return self._topic_replicas[key], self._replicas[key], key
+
+
+def _is_near_or(near: Container[int], is_excluded: Callable[[int], bool], broker_id: int) -> bool:
+    """Also exclude the shards that are `near`, on a machine that has a replica already."""
+    return broker_id in near or is_excluded(broker_id)
 
 
 class _Loaded(NamedTuple):
