@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
@@ -36,6 +36,7 @@ from streamkeep_broker.kafka.wire.records import (
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services.access.producers import check_producer
+from streamkeep_broker.services.produce import AT_ONCE, AT_ONCE_BYTES
 from streamkeep_broker.transactions.host_calls import KafkaWriter
 from streamkeep_common.authorization.terms import TOPIC, TRANSACTIONAL_ID, WRITE
 from streamkeep_common.errors import (
@@ -48,10 +49,12 @@ from streamkeep_common.errors import (
     StreamkeepError,
 )
 from streamkeep_common.limits import MAX_BATCH_BYTES
+from streamkeep_common.records import CODEC_MASK
 from streamkeep_proto.v1 import errors_pb2
 
 MAX_RETRIES_AWAITED: Final = 10_000
 
+_RECORD_ERRORS: Final = (MissingKeyError, InvalidTimestampError)
 _STORAGE_ERROR_SINCE: Final = 4
 _FORMAT_2_SINCE: Final = 3
 _RECORD_ERRORS_SINCE: Final = 8
@@ -128,6 +131,16 @@ class _PendingBatch(PendingAppend):
         self._owner.finish_one()
 
 
+class _Arrived(NamedTuple):
+    """A batch whose header and checksum are valid, until it is appended."""
+
+    topic: str
+    partition: int
+    header: BatchHeader
+    records: bytes
+    pending: _PendingBatch
+
+
 class Produce:
     """Serves one Produce request.
 
@@ -157,6 +170,9 @@ class Produce:
         The request's other transactional batches must have the same producer id and epoch.
         """
         self._verification_error: StreamkeepError | None = None
+        self._run: list[_Arrived] = []
+        """The batches that will be appended together, in one turn."""
+        self._run_bytes = 0
         self._batch_count = 0
         self._unfinished = 1  # the pending batches, and `start` itself
 
@@ -179,9 +195,15 @@ class Produce:
                 size_bytes += len(records)
                 self._batch_count += 1
                 self._window.unanswered += 1
-                if not refusal:
-                    self._unfinished += 1
-                    await self._append(topic.name, item.index, records, _PendingBatch(self, responses[-1]))
+                if not refusal and (batch := self._receive(topic.name, records, responses[-1])):
+                    if batch.header.attributes & (CODEC_MASK | TRANSACTIONAL):
+                        await self._append_alone(batch)
+                        continue
+                    self._run.append(batch)
+                    self._run_bytes += len(records)
+                    if len(self._run) >= AT_ONCE or self._run_bytes >= AT_ONCE_BYTES:
+                        await self._append_run()
+        await self._append_run()
         self._broker.produce.observer.produced(self._batch_count, size_bytes)
         self._call.charge(size_bytes)
         self.finish_one()
@@ -213,26 +235,62 @@ class Produce:
                     self._call.connection.close(f"a batch with acks=0 was refused: {reason}")
         self._call.respond(None)
 
-    async def _append(self, topic: str, index: int, records: bytes, pending: _PendingBatch) -> None:
-        header = None
+    def _receive(self, topic: str, records: bytes, response: PartitionProduceResponse) -> _Arrived | None:
+        """Check a batch's size, header and checksum. Returns None if it has been refused."""
+        self._unfinished += 1
+        pending = _PendingBatch(self, response)
         try:
             if len(records) > MAX_BATCH_BYTES:  # No topic accepts it, so reject it before converting it.
                 raise BatchTooLargeError(
                     f"the batch has {len(records)} bytes; the limit is {MAX_BATCH_BYTES}"
                 )
-            header = unpack_batch_header(records)
-            if header.attributes & TRANSACTIONAL:
-                await self._verify(topic, index, header)
-            steps = self._convert_and_store(topic, index, header, records, pending)
-            await self._conversions.run(steps, attributes=header.attributes, size_bytes=len(records))
+            return _Arrived(topic, response.index, unpack_batch_header(records), records, pending)
         except StreamkeepError as error:
             pending.refuse(error)
             pending.done()
-        if header is not None and pending.base_offset < 0 and _is_temporary(pending.error):
-            self._retries.refused(topic, index, header)
-        blames_records = isinstance(pending.error, MissingKeyError | InvalidTimestampError)
-        if header is not None and blames_records and self._call.version >= _RECORD_ERRORS_SINCE:
-            _blame(pending.response, await self._record_errors(topic, index, header, records))
+            return None
+
+    async def _append_alone(self, batch: _Arrived) -> None:
+        """Append a batch that may have to wait: for its turn to be decompressed, or for its transaction."""
+        await self._append_run()
+        try:
+            if batch.header.attributes & TRANSACTIONAL:
+                await self._verify(batch.topic, batch.partition, batch.header)
+        except StreamkeepError as error:
+            batch.pending.refuse(error)
+            batch.pending.done()
+            self._await_retry(batch)
+        else:
+            self._run, self._run_bytes = [batch], len(batch.records)
+            await self._append_run()
+
+    async def _append_run(self) -> None:
+        run, self._run, self._run_bytes = self._run, [], 0
+        if not run:
+            return
+        last = run[-1]  # The others are uncompressed and small.
+        await self._conversions.run(
+            self._append_all(run), attributes=last.header.attributes, size_bytes=len(last.records)
+        )
+        for topic, index, header, records, pending in run:
+            blames_records = isinstance(pending.error, _RECORD_ERRORS)
+            if blames_records and self._call.version >= _RECORD_ERRORS_SINCE:
+                _blame(pending.response, await self._record_errors(topic, index, header, records))
+
+    def _append_all(self, run: list[_Arrived]) -> Generator[None, None, None]:
+        for batch in run:
+            try:
+                yield from self._convert_and_store(*batch)
+            except StreamkeepError as error:
+                batch.pending.refuse(error)
+                batch.pending.done()
+            if batch.pending.error is not None:
+                self._await_retry(batch)
+
+    def _await_retry(self, batch: _Arrived) -> None:
+        """Keep the producer's later batches from overtaking a refused batch that it will resend."""
+        if batch.pending.base_offset < 0 and _is_temporary(batch.pending.error):
+            self._retries.refused(batch.topic, batch.partition, batch.header)
 
     async def _record_errors(
         self, topic: str, index: int, header: BatchHeader, records: bytes
@@ -310,7 +368,7 @@ class Produce:
         partitions = []
         for topic in self._request.topic_data:
             for item in topic.partition_data if self._call.may(WRITE, TOPIC, topic.name) else ():
-                with suppress(StreamkeepError):  # `_append` reports the error for that partition's batch.
+                with suppress(StreamkeepError):  # `_append_all` reports the error for that partition's batch.
                     partitions.append(self._find_writable(topic.name, item.index))
         return partitions
 
