@@ -108,6 +108,12 @@ async def test_a_broker_keeps_its_records_when_it_gets_a_shard_and_loses_it_agai
     inventory = await machine.streamctl("broker", "inventory", str(machine.data), "-o", "json")
     assert [each["broker_id"] for each in inventory.json] == [1, 1001]
 
+    await remove_the_second_shard(machine)
+    assert (await machine.streamctl("consume", "both", "-e")).out == b"twice\n"
+
+
+async def remove_the_second_shard(machine):
+    """It must be drained first. The shards stop cleanly although their supervisor is killed."""
     await machine.start(1)
     assert await machine.ended() == 2
     assert "shards=2, run `streamctl broker drain 1001`" in machine.log
@@ -125,7 +131,6 @@ async def test_a_broker_keeps_its_records_when_it_gets_a_shard_and_loses_it_agai
 
     await machine.start(1)
     await machine.ready()
-    assert (await machine.streamctl("consume", "both", "-e")).out == b"twice\n"
 
 
 async def test_all_shards_stop_if_one_cannot_start(machine):

@@ -106,11 +106,7 @@ def main(
     the settings before anything starts. It may refuse them with a StreamkeepError, or take over the process.
     """
     _replace_closed_streams()
-    settings, origins = _configure(table, typed_settings)
-    try:
-        prepare(settings)
-    except StreamkeepError as error:
-        _refuse(table, error)
+    settings, origins = _configure(table, typed_settings, prepare)
     if any(each.serves_tls for each in settings.all_listeners):
         _keep_files_from_other_users()
     metrics = Metrics()
@@ -140,9 +136,9 @@ def main(
 
 
 def _configure(
-    table: SettingsTable, typed_settings: Callable[[Mapping[str, str]], S]
+    table: SettingsTable, typed_settings: Callable[[Mapping[str, str]], S], prepare: Callable[[S], None]
 ) -> tuple[S, Mapping[str, Origin]]:
-    """Read the settings and set up logging. Exit if a setting is invalid."""
+    """Read the settings, set up logging, and call `prepare`. Exit if a setting is invalid."""
     try:
         texts, origins, warnings = _load_settings(table, sys.argv[1:], os.environ)
         settings = typed_settings(texts)
@@ -152,6 +148,10 @@ def _configure(
     logs.configure(level=settings.log_level, log_format=logs.LogFormat(settings.log_format), server=server)
     for warning in warnings:
         _logger.warning("%s", warning)
+    try:
+        prepare(settings)
+    except StreamkeepError as error:
+        _refuse(table, error)
     return settings, origins
 
 
