@@ -18,9 +18,7 @@ def watch_tiers(metrics: Metrics, tiers: Tiers) -> None:
     unreadable = gauge(
         "tier_unreadable_partitions", "Partitions in which a read met a missing or damaged object"
     )
-    blocked = gauge(
-        "tier_blocked_sweeps", "Partitions led here whose folder in the bucket could not be swept"
-    )
+    blocked = gauge("tier_blocked_sweeps", "Folders in the bucket that this broker could not sweep")
     backup = gauge(
         "backup_last_success_timestamp_seconds", "When the cluster's latest backup ended; 0 = never"
     )
@@ -30,7 +28,7 @@ def watch_tiers(metrics: Metrics, tiers: Tiers) -> None:
         pending.set(sum(each.pending_bytes for each in uploads))
         overdue.set(max((each.overdue_ms for each in uploads), default=0) / 1000)
         unreadable.set(sum(bool(tier.read_problem) for tier in tiers))
-        blocked.set(sum(bool(each.sweep_problem) for each in uploads))
+        blocked.set(sum(bool(each.sweep_problem) for each in uploads) + len(tiers.sweeper.shared_folders))
         backup.set(0 if store is None else store.last_backup_ms / 1000)
 
     metrics.before_render(refresh)

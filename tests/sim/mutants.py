@@ -46,6 +46,7 @@ from tests.sim.quorum.story import run_seed
 from tests.sim.recovery import mutants as recovery_mutants
 from tests.sim.registry import mutants as registry_mutants
 from tests.sim.replication import mutants as replication_mutants
+from tests.sim.tiers import mutants as tiers_mutants
 from tests.sim.transactions import mutants as transactions_mutants
 
 MAX_SEEDS = 400
@@ -196,6 +197,7 @@ MUTANTS = (
     *recovery_mutants.MUTANTS,
     *registry_mutants.MUTANTS,
     *bucket_mutants.MUTANTS,
+    *tiers_mutants.MUTANTS,
 )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
 
 from streamkeep_broker.log.retention_clock import RetentionClock
@@ -15,12 +15,21 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError
-from streamkeep_common.tier.sweep import committed_history, foreign_manifest, oldest_needed, unneeded
+from streamkeep_common.tier.sweep import (
+    committed_history,
+    foreign_manifest,
+    oldest_needed,
+    unneeded,
+    written_after,
+)
 from streamkeep_proto.v1.coordinator_pb2 import AlterTiersRequest
 
 SWEEP_S = 6 * 3600.0
 FIRST_SWEEP_S = 600.0
 """A new leader sweeps within this time, so that frequent elections do not prevent it."""
+
+CLOCK_SKEW_MS = 60_000
+"""How much the clocks of two coordinators may differ before a manifest looks like a clone's."""
 
 _logger = logging.getLogger(__name__)
 
@@ -35,6 +44,8 @@ class Sweeper:
     clock: Clock
     retention_clock: RetentionClock
     rng: Random
+    shared_folders: dict[str, float] = field(default_factory=dict)
+    """The folders of deleted topics that a clone still uses, each with the time to look at it again."""
 
     async def sweep_due(self, tiers: Iterable[PartitionTier]) -> None:
         for tier in tiers:
@@ -79,15 +90,28 @@ class Sweeper:
         if image.tier_store is None or self.store.problem:
             return
         cutoff_ms = self.retention_clock.now_ms() - image.tier_store.delete_delay_ms
-        for folder in [name for name, time_ms in image.deleted_folders.items() if time_ms <= cutoff_ms]:
+        for folder, deleted_at_ms in image.deleted_folders.items():
+            if deleted_at_ms > cutoff_ms or self.clock.monotonic() < self.shared_folders.get(folder, 0.0):
+                continue
             try:
-                objects = await self.store.list_objects(f"{image.cluster_id}/{folder}")
-                for each in objects:
-                    await self.store.delete(each.name)
-                if not objects:  # otherwise the next listing shows whether something arrived late
-                    await self.commits.send(
-                        AlterTiersRequest(url=image.tier_store.url, emptied_folders=[folder])
-                    )
+                await self._empty(image, folder, deleted_at_ms)
             except (BucketError, StreamkeepError) as error:
                 _logger.warning("could not empty the bucket's folder %s, will retry: %s", folder, error)
                 return
+
+    async def _empty(self, image: ClusterImage, folder: str, deleted_at_ms: int) -> None:
+        assert image.tier_store is not None
+        keys = [each.name for each in await self.store.list_objects(f"{image.cluster_id}/{folder}")]
+        if later := written_after((key.rpartition("/")[2] for key in keys), deleted_at_ms + CLOCK_SKEW_MS):
+            _logger.warning(
+                "the folder %s of a deleted topic is kept: another cluster with the same id has since written %s",
+                folder,
+                later,
+            )
+            self.shared_folders[folder] = self.clock.monotonic() + SWEEP_S
+            return
+        self.shared_folders.pop(folder, None)
+        for key in keys:
+            await self.store.delete(key)
+        if not keys:  # otherwise the next listing shows whether something arrived late
+            await self.commits.send(AlterTiersRequest(url=image.tier_store.url, emptied_folders=[folder]))

@@ -67,7 +67,7 @@ class Tiers:
             retention_clock=expiry,
             retention_check_s=settings.retention_check_ms / 1000,
         )
-        self._sweeper = Sweeper(
+        self.sweeper = Sweeper(
             store=self.store,
             commits=commits,
             image=self.image,
@@ -173,9 +173,9 @@ class Tiers:
 
     async def _sweep(self) -> None:
         while True:
-            await self._sweeper.sweep_due(self)
+            await self.sweeper.sweep_due(self)
             if self._is_first_broker():
-                await self._sweeper.empty_deleted()
+                await self.sweeper.empty_deleted()
             store = self.image().tier_store
             await self.clock.sleep(
                 1.0 if store is None else min(max(store.delete_delay_ms / 10_000, 0.5), 10.0)

@@ -52,6 +52,14 @@ def foreign_manifest(names: Iterable[str], history: Collection[Committed]) -> Ma
     return next((each for each in strangers if each.parent not in tokens), None)
 
 
+def written_after(names: Iterable[str], time_ms: int) -> ManifestName | None:
+    """Return a manifest whose parent was committed after `time_ms`.
+
+    If the topic was deleted here at that time, it lives on in a clone of this cluster.
+    """
+    return next((each for each in manifests_in(names) if each.parent_ms > time_ms), None)
+
+
 def oldest_needed(history: Iterable[Committed], cutoff_ms: int) -> ManifestName | None:
     """Return the manifest that was current at `cutoff_ms`, or None if the history begins later."""
     return next((each.name for each in history if each.time_ms <= cutoff_ms), None)

@@ -1,0 +1,264 @@
+"""Tiered storage, broken on purpose. Each mutant is shown the scene that is about its rule."""
+
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from unittest.mock import patch
+
+from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.replication.pushing import followed
+from streamkeep_broker.services import fetch
+from streamkeep_broker.tier import elections, partition_tier, planning, sweeper, uploader
+from streamkeep_broker.tier.partition_tier import PartitionTier
+from streamkeep_broker.tier.store import Store
+from streamkeep_common.tier import names
+from streamkeep_coordinator.metadata import mirrors, tier_pointers, tier_store
+from tests.sim.mutant import Mutant, look_with
+from tests.sim.tiers import scenes
+
+
+@contextmanager
+def _all(*patches):
+    with ExitStack() as stack:
+        for each in patches:
+            stack.enter_context(each)
+        yield
+
+
+def trust_any_bucket():
+    rightly = Store._note
+    return patch.object(
+        Store,
+        "_note",
+        lambda self, url, marker, problem: rightly(self, url, marker, "" if marker else problem),
+    )
+
+
+def shorten_the_folder():
+    def short(topic, topic_id):
+        return f"{topic}-{topic_id[:8].hex()}"
+
+    return _all(
+        patch.object(names, "topic_folder_name", short), patch.object(tier_store, "topic_folder_name", short)
+    )
+
+
+def leave_the_end_behind():
+    def raise_start(pointer, offset):
+        pointer.start_offset = pointer.released_offset = offset
+
+    return patch.object(tier_pointers, "raise_start", raise_start)
+
+
+def leak_the_local_start():
+    return patch.object(PartitionLog, "start_offset", property(lambda self: self.log_start_offset))
+
+
+def release_what_is_sealed():
+    return patch.object(
+        PartitionTier, "_release", lambda self: self.log.adopt_log_start(self.log.segments[-1].base_offset)
+    )
+
+
+def _unlimited(**attributes):
+    rightly = PartitionTier.limit_log
+
+    def limit_log(self):
+        rightly(self)
+        for name, value in attributes.items():
+            setattr(self.log, name, value)
+
+    return patch.object(PartitionTier, "limit_log", limit_log)
+
+
+def retain_by_the_log():
+    return _unlimited(keeps_segments=False)
+
+
+def compact_ahead():
+    return _unlimited(backed_up_offset=None)
+
+
+def blame_the_replica():
+    def blaming(partition, error):
+        partition.on_damaged(partition)
+        return error
+
+    return patch.object(fetch, "read_failure", blaming)
+
+
+def mistake_a_forgotten_epoch():
+    def contradicts(log, pointer):
+        is_empty = log.log_start_offset == log.log_end_offset == pointer.end_offset
+        return not is_empty and log.leader_epochs.at(pointer.end_offset - 1) != pointer.last_epoch
+
+    return patch.object(elections, "contradicts", contradicts)
+
+
+def let_the_log_win():
+    return patch.object(elections, "contradicts", lambda log, pointer: False)
+
+
+def forget_markers():
+    return patch.object(elections, "lost_markers", lambda log, pointer: [])
+
+
+def send_no_snapshot():
+    async def without(log, end, offset):
+        return end
+
+    return patch.object(followed, "_with_snapshot", without)
+
+
+def sweep_beside_a_clone():
+    return patch.object(sweeper, "foreign_manifest", lambda names, history: None)
+
+
+def empty_a_clones_folder():
+    return patch.object(sweeper, "written_after", lambda names, time_ms: None)
+
+
+def sweep_at_once():
+    return patch.object(sweeper, "oldest_needed", lambda history, cutoff_ms: history[0].name)
+
+
+def adopt_nothing():
+    async def nothing(tier, store, cuts):
+        return None
+
+    return patch.object(uploader, "newest_complete", nothing)
+
+
+def upload_a_whole_mirror():
+    return patch.object(planning, "upload_limit", lambda log: log.last_stable_offset)
+
+
+def keep_the_pointer_at_a_cut():
+    return patch.object(mirrors, "cut_pointers", lambda topic, cuts: ())
+
+
+def ignore_leases():
+    return _all(
+        *(
+            patch.object(each, "is_leased", lambda store, now_ms: False)
+            for each in (partition_tier, tier_pointers)
+        )
+    )
+
+
+def _mutant(name, mistake, break_it, scene):
+    return Mutant(f"tier-{name}", mistake, break_it, partial(look_with, partial(scenes.play, scene)))
+
+
+MUTANTS = (
+    _mutant(
+        "no-marker",
+        "a broker uploads without having read the marker",
+        trust_any_bucket,
+        scenes.a_broker_with_another_bucket_uploads_nothing,
+    ),
+    _mutant(
+        "short-folder",
+        "a folder has half of the topic id",
+        shorten_the_folder,
+        scenes.a_recreated_topic_outlives_its_predecessor,
+    ),
+    _mutant(
+        "start-past-end",
+        "a pointer's start passes its end",
+        leave_the_end_behind,
+        scenes.deletions_need_no_bucket_and_leave_it_later,
+    ),
+    _mutant(
+        "local-start-leaks",
+        "clients are told the local start",
+        leak_the_local_start,
+        scenes.readers_wait_out_an_outage,
+    ),
+    _mutant(
+        "early-release",
+        "segments go before a pointer covers them",
+        release_what_is_sealed,
+        scenes.readers_wait_out_an_outage,
+    ),
+    _mutant(
+        "log-retains",
+        "the log applies retention without the pointer",
+        retain_by_the_log,
+        scenes.a_backups_lease_keeps_every_record,
+    ),
+    _mutant(
+        "replica-blamed",
+        "a damaged object marks the replica",
+        blame_the_replica,
+        scenes.damage_is_named_and_blames_no_replica,
+    ),
+    _mutant(
+        "forgotten-epoch",
+        "a log that starts at the tier's end is discarded",
+        mistake_a_forgotten_epoch,
+        scenes.a_replaced_broker_leads_from_the_end_of_the_tier,
+    ),
+    _mutant(
+        "no-snapshot",
+        "an empty follower gets no producer state",
+        send_no_snapshot,
+        scenes.a_replaced_broker_leads_from_the_end_of_the_tier,
+    ),
+    _mutant(
+        "log-wins",
+        "a short log overwrites uploaded offsets",
+        let_the_log_win,
+        scenes.the_tier_wins_an_unclean_election,
+    ),
+    _mutant(
+        "lost-marker",
+        "an uploaded transaction stays open",
+        forget_markers,
+        scenes.the_tier_wins_an_unclean_election,
+    ),
+    _mutant(
+        "clone-swept",
+        "the sweep deletes a clone's objects",
+        sweep_beside_a_clone,
+        scenes.nothing_is_deleted_beside_a_clone,
+    ),
+    _mutant(
+        "clone-emptied",
+        "a folder that a clone still uses is emptied",
+        empty_a_clones_folder,
+        scenes.nothing_is_deleted_beside_a_clone,
+    ),
+    _mutant(
+        "no-delay", "the sweep breaks young backups", sweep_at_once, scenes.a_backups_lease_keeps_every_record
+    ),
+    _mutant(
+        "no-adoption",
+        "an outdated pointer survives a forced recovery",
+        adopt_nothing,
+        scenes.a_forced_recovery_adopts_the_newest_manifest,
+    ),
+    _mutant(
+        "compacts-ahead",
+        "compaction passes the tier's end",
+        compact_ahead,
+        scenes.compaction_waits_for_the_upload,
+    ),
+    _mutant(
+        "mirror-ahead",
+        "a mirror uploads above its link's limit",
+        upload_a_whole_mirror,
+        scenes.a_mirror_uploads_only_below_its_limit,
+    ),
+    _mutant(
+        "cut-ignored",
+        "a cut leaves the pointer alone",
+        keep_the_pointer_at_a_cut,
+        scenes.a_cut_takes_records_out_of_the_tier,
+    ),
+    _mutant(
+        "lease-ignored",
+        "records are deleted during a backup",
+        ignore_leases,
+        scenes.a_backups_lease_keeps_every_record,
+    ),
+)
