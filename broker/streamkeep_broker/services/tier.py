@@ -35,7 +35,9 @@ class TierService:
         wanted = set(request.topic_ids)
         uploads = [each for each in describe_uploads(self._tiers) if not wanted or each.topic_id in wanted]
         uploads.sort(key=lambda each: (each.topic, each.partition))
-        return DescribeUploadsResponse(bucket_problem=self._tiers.store.problem, partitions=uploads)
+        outage = self._tiers.downloads.outage
+        problem = self._tiers.store.problem or (outage and f"readers are waiting: {outage}")
+        return DescribeUploadsResponse(bucket_problem=problem, partitions=uploads)
 
     async def upload_now(self, request: UploadNowRequest, _call: CallInfo) -> UploadNowResponse:
         if len(request.partitions) > MAX_PARTITIONS_PER_REQUEST:

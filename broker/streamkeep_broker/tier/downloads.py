@@ -26,6 +26,8 @@ IN_USE_S = 1.0
 DAMAGE_KEPT_S = 5.0
 """How long damage is reported without asking the bucket again. Work queues retry every 50 ms."""
 RETRY_S = 0.5
+OUTAGE_S = 35.0
+"""How long a failure is reported unless a download succeeds. The next attempt ends within this time."""
 TIDY_S = 0.25
 AT_ONCE = 16
 
@@ -70,8 +72,13 @@ class Downloads:
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False
         self.used_bytes = 0
-        self.problem = ""
-        """Why the last download failed, or empty if it succeeded."""
+        self._problem = ""
+        self._outage_until_s = 0.0
+
+    @property
+    def outage(self) -> str:
+        """Why the bucket did not serve the last download, if that was recently. Damage is no outage."""
+        return self._problem if self._clock.monotonic() < self._outage_until_s else ""
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -145,10 +152,11 @@ class Downloads:
         except BucketError as error:
             problem, kept_s = str(error), RETRY_S
         del self._running[download.wanted.key]
-        if problem and (not self.problem or (download.damage and problem != self.problem)):
+        if problem and (not self._problem or (download.damage and problem != self._problem)):
             _logger.error("cannot read from the bucket: %s", problem)
-        self.problem = problem
+        self._problem = problem
         now_s = self._clock.monotonic()
+        self._outage_until_s = 0.0 if download.damage else now_s + OUTAGE_S
         download.kept_until_s = now_s + kept_s
         if problem:
             self._release(download)

@@ -187,8 +187,9 @@ class PartitionTier:
 
     def want_start(self, offset: int) -> None:
         """Have the leader commit a higher start as soon as no backup is being taken."""
-        if (leading := self.leading()) is not None:
-            leading.wanted_start = max(leading.wanted_start, offset)
+        if (leading := self.leading()) is not None and offset > leading.wanted_start:
+            leading.wanted_start = offset
+            self.wake_manager()
 
     # --- reading ---
 

@@ -68,7 +68,9 @@ def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Seg
         return False
     if pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
         return True
-    if end_offset > pointer.end_offset < max(log.compacted.cleaned_end, log.compacted.dropped_end):
+    # A mirror stores batches that its source has compacted, which says nothing about its own earlier ones.
+    compacted_end = log.compacted.cleaned_end if log.is_mirror else log.compacted.compacted_end
+    if end_offset > pointer.end_offset < max(compacted_end, log.compacted.dropped_end):
         return True  # the backup may have records whose tombstones are gone
     return pointer.size_bytes > 2 * log.size_bytes + MIB
 

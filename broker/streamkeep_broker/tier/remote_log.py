@@ -146,7 +146,7 @@ class RemoteLog:
                     except NotReadyError:
                         await woken.wait()
         except TimeoutError:
-            why = self._downloads.problem or "the bucket is slow"
+            why = self._downloads.outage or "the bucket is slow"
             raise OffsetNotAvailableError(
                 f"the uploaded records of {self._log.name} cannot be read now: {why}",
                 advice="Try again, and see `streamctl tier status`.",

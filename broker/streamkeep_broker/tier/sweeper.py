@@ -104,7 +104,7 @@ class Sweeper:
         keys = [each.name for each in await self.store.list_objects(f"{image.cluster_id}/{folder}")]
         if later := written_after((key.rpartition("/")[2] for key in keys), deleted_at_ms + CLOCK_SKEW_MS):
             _logger.warning(
-                "the folder %s of a deleted topic is kept: another cluster with the same id has since written %s",
+                "the folder %s of a deleted topic is kept, since a clone of this cluster has written %s",
                 folder,
                 later,
             )

@@ -53,7 +53,8 @@ class Uploader:
         """Roll the partition's active segment if it has waited long enough, and queue what is due."""
         now_s = self.clock.monotonic()
         wants_roll = tier.is_on and self._roll_if_due(tier, leading, now_s)
-        has_work = not tier.is_settled or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
+        must_adopt = not tier.is_settled and (tier.is_on or tier.has_pointer)
+        has_work = must_adopt or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
         if not has_work and tier not in self._busy:
             leading.problem = _obstacle(tier) if is_held_up else ""

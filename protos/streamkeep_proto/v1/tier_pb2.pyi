@@ -347,8 +347,8 @@ class DescribeUploadsResponse(_message.Message):
     BUCKET_PROBLEM_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     bucket_problem: _builtins.str
-    """Why this broker cannot upload or delete, such as a missing library, credential or marker; empty = it read the
-    marker at its last attempt.
+    """Why this broker cannot use the bucket, such as a missing library, credential or marker, or a download that has
+    just failed; empty = no problem.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionUploads]:

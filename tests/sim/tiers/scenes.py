@@ -13,7 +13,8 @@ from streamkeep_common.tier.names import ManifestName
 from streamkeep_coordinator.storage.force import recover_by_force
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
 from streamkeep_proto.v1 import metadata_pb2 as metadata
-from streamkeep_proto.v1.broker_pb2 import DeleteRecordsRequest
+from streamkeep_proto.v1.broker_pb2 import EPOCH_END, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest
+from streamkeep_proto.v1.errors_pb2 import NONE, OFFSET_OUT_OF_RANGE
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsRequest, UploadNowRequest
 from tests.sim.bucket import SimBucket
 from tests.sim.recovery.copies import restore, take_copy
@@ -73,6 +74,7 @@ async def readers_wait_out_an_outage(world):
     await asyncio.sleep(10)
     (uploads,) = (await status(world)).partitions
     assert uploads.overdue_ms > 5_000 and uploads.pending_bytes and "refused" in uploads.problem
+    assert "refused" in (await status(world)).bucket_problem
     world.bucket.is_down = False
     await reading
     await world.offload(T)
@@ -167,6 +169,43 @@ async def deletions_need_no_bucket_and_leave_it_later(world):
     world.bucket.is_down = False
     await world.until(lambda: not set(old) & set(world.bucket.objects), "deleted records leave the bucket")
     await world.read_all(T, start=150)
+
+
+async def uploads_resume_after_deletions_while_they_were_off(world):
+    await offloaded(world)
+    for before_offset, local_bytes in ((50, "-1"), (251, "0")):
+        await world.admin.alter_topic_settings(T, set={"tier": "off", "local_retention_bytes": local_bytes})
+        end = world.pointer(T).end_offset
+        await world.write(T, 100)
+        await asyncio.sleep(2)
+        assert world.pointer(T).end_offset == end
+        await world.admin.delete_records({FIRST: before_offset})
+        await world.read_all(T, start=before_offset)
+        await world.admin.alter_topic_settings(T, set={"tier": "on"})
+        await world.until(lambda old=end: world.pointer(T).end_offset == old + 100, "uploads resume")
+        await world.read_all(T, start=before_offset)
+
+
+async def a_consumers_epoch_is_checked_in_the_bucket(world):
+    await offloaded(world)
+    await elect(world, world.leader(T) % 3 + 1)
+    await world.write(T, 100)
+    await world.offload(T)
+    named = {"topic_id": world.image.topic(T).topic_id}
+    question = ListOffsetsRequest(partitions=[named | {"position": EPOCH_END, "epoch": 1}])
+    (found,) = (await world.call(methods.LIST_OFFSETS, question, leader_address(world))).offsets
+    assert (found.offset, found.leader_epoch) == (100, 1)
+    channel = world.simulation.machine("consumer").network.dial(leader_address(world))
+    for offset, code in ((100, NONE), (150, OFFSET_OUT_OF_RANGE)):
+        stream = channel.open(methods.FETCH)
+        await stream.send(
+            FetchRequest(start=[named | {"offset": offset, "last_read_epoch": 1, "credit_bytes": 1}])
+        )
+        answers = []
+        while not any(each.error.code or each.data.batches for each in answers):
+            answers = (await stream.receive()).partitions
+        assert answers[0].error.code == code
+    await channel.close()
 
 
 async def damage_is_named_and_blames_no_replica(world):
@@ -303,7 +342,7 @@ async def a_cut_takes_records_out_of_the_tier(world):
 
 async def a_backups_lease_keeps_every_record(world):
     await world.create(T, tier_upload_ms="1h", retention_bytes="1", local_retention_bytes="-2")
-    await world.until(lambda: world.pointer(T) is not None, "the pointer is created")
+    await world.until(lambda: world.pointer(T).topic_id, "the pointer is created")
     lease = coordinator.LeaseBackupRequest(lease_id=LEASE_ID, duration_ms=60_000)
     raise_if_error((await world.call(methods.LEASE_BACKUP, lease)).error)
     await world.write(T, 100)
@@ -337,6 +376,8 @@ SCENES = (
     a_broker_with_another_bucket_uploads_nothing,
     a_recreated_topic_outlives_its_predecessor,
     deletions_need_no_bucket_and_leave_it_later,
+    uploads_resume_after_deletions_while_they_were_off,
+    a_consumers_epoch_is_checked_in_the_bucket,
     damage_is_named_and_blames_no_replica,
     nothing_is_deleted_beside_a_clone,
     a_forced_recovery_adopts_the_newest_manifest,

@@ -12,6 +12,7 @@ from streamkeep_broker.tier import uploading
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import ENABLE_TIER
 from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from tests.sim.bucket import SimBucket
 from tests.sim.disk import SimDisk
 from tests.sim.recovery.restores import small_internal_topics
@@ -125,7 +126,7 @@ class TiersWorld:
         }
 
     def pointer(self, topic, partition=0):
-        return self.image.topic(topic).tiers.get(partition)
+        return self.image.topic(topic).tiers.get(partition, TierRecord())
 
     def leader(self, topic, partition=0):
         return self.image.topic(topic).partitions[partition].leader
@@ -227,13 +228,13 @@ class TiersWorld:
     async def read_all(self, topic, partition=0, *, start=0):
         """Like `read`, but require that the partition starts at `start` and reaches the ledger's end."""
         named = topic, partition
+        ledger = dict(self.judge.ledgers[named])
         earliest = (await self.admin.list_offsets({named: "earliest"}))[named].offset
         require(earliest == start, SAME, f"{named} starts at {earliest}, not at {start}")
         try:
             found = await self.read(topic, partition, start=start)
         except OffsetOutOfRangeError as error:
             raise InvariantError(SAME, str(error)) from error
-        ledger = self.judge.ledgers[named]
         self.judge.compare(
             ledger, range(start, max(ledger, default=0) + 1), found, SAME, f"{named} at the end"
         )
