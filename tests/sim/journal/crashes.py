@@ -33,11 +33,12 @@ class Promise:
     predecessor: "Promise | None" = None
     """A deleted log may come back until its successor has been flushed."""
 
-    def is_kept(self, start, payloads):
+    def kept_by(self, start, payloads):
+        """Return this promise or a predecessor that such a log keeps, or None."""
         end = start + len(payloads)
         if start <= self.start and end >= self.acknowledged and payloads == self.written[start:end]:
-            return True
-        return self.predecessor is not None and self.predecessor.is_kept(start, payloads)
+            return self
+        return self.predecessor and self.predecessor.kept_by(start, payloads)
 
 
 async def check(manager, promises):
@@ -50,9 +51,10 @@ async def check(manager, promises):
         start = log.log_start_offset if log else 0
         batches = LogSegment.FromString(await read_all(log)).batches if log else ()
         payloads = [batch.records for batch in batches]
-        if not promise.is_kept(start, payloads):
+        if (kept := promise.kept_by(start, payloads)) is None:
             raise InvariantError("records are kept", f"{log!r}, flushed up to {promise.acknowledged}")
-        found[partition] = Promise([None] * start + payloads, start + len(payloads), start)
+        # Deleted records stay known: a crash while the log is being emptied can show them again.
+        found[partition] = Promise(kept.written[:start] + payloads, start + len(payloads), start)
     return found
 
 
