@@ -34,8 +34,8 @@ class ManifestName(NamedTuple):
         return f"{self.generation}-{self.token}-{self.parent}-{self.parent_ms}.manifest"
 
 
-def new_token(random: Random) -> str:
-    return random.randbytes(8).hex()
+def new_token(rng: Random) -> str:
+    return rng.randbytes(8).hex()
 
 
 def topic_folder_name(topic: str, topic_id: bytes) -> str:

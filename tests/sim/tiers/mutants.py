@@ -146,117 +146,120 @@ def ignore_leases():
 
 
 def _mutant(name, mistake, break_it, scene):
-    return Mutant(f"tier-{name}", mistake, break_it, partial(look_with, partial(scenes.play, scene)))
+    return Mutant(name, mistake, break_it, partial(look_with, partial(scenes.play, scene)))
 
 
 MUTANTS = (
     _mutant(
-        "no-marker",
+        "tier-no-marker",
         "a broker uploads without having read the marker",
         trust_any_bucket,
         scenes.a_broker_with_another_bucket_uploads_nothing,
     ),
     _mutant(
-        "short-folder",
+        "tier-short-folder",
         "a folder has half of the topic id",
         shorten_the_folder,
         scenes.a_recreated_topic_outlives_its_predecessor,
     ),
     _mutant(
-        "start-past-end",
+        "tier-start-past-end",
         "a pointer's start passes its end",
         leave_the_end_behind,
         scenes.deletions_need_no_bucket_and_leave_it_later,
     ),
     _mutant(
-        "local-start-leaks",
+        "tier-local-start-leaks",
         "clients are told the local start",
         leak_the_local_start,
         scenes.readers_wait_out_an_outage,
     ),
     _mutant(
-        "early-release",
+        "tier-early-release",
         "segments go before a pointer covers them",
         release_what_is_sealed,
         scenes.readers_wait_out_an_outage,
     ),
     _mutant(
-        "log-retains",
+        "tier-log-retains",
         "the log applies retention without the pointer",
         retain_by_the_log,
         scenes.a_backups_lease_keeps_every_record,
     ),
     _mutant(
-        "replica-blamed",
+        "tier-replica-blamed",
         "a damaged object marks the replica",
         blame_the_replica,
         scenes.damage_is_named_and_blames_no_replica,
     ),
     _mutant(
-        "forgotten-epoch",
+        "tier-forgotten-epoch",
         "a log that starts at the tier's end is discarded",
         mistake_a_forgotten_epoch,
         scenes.a_replaced_broker_leads_from_the_end_of_the_tier,
     ),
     _mutant(
-        "no-snapshot",
+        "tier-no-snapshot",
         "an empty follower gets no producer state",
         send_no_snapshot,
         scenes.a_replaced_broker_leads_from_the_end_of_the_tier,
     ),
     _mutant(
-        "log-wins",
+        "tier-log-wins",
         "a short log overwrites uploaded offsets",
         let_the_log_win,
         scenes.the_tier_wins_an_unclean_election,
     ),
     _mutant(
-        "lost-marker",
+        "tier-lost-marker",
         "an uploaded transaction stays open",
         forget_markers,
         scenes.the_tier_wins_an_unclean_election,
     ),
     _mutant(
-        "clone-swept",
+        "tier-clone-swept",
         "the sweep deletes a clone's objects",
         sweep_beside_a_clone,
         scenes.nothing_is_deleted_beside_a_clone,
     ),
     _mutant(
-        "clone-emptied",
+        "tier-clone-emptied",
         "a folder that a clone still uses is emptied",
         empty_a_clones_folder,
         scenes.nothing_is_deleted_beside_a_clone,
     ),
     _mutant(
-        "no-delay", "the sweep breaks young backups", sweep_at_once, scenes.a_backups_lease_keeps_every_record
+        "tier-no-delay",
+        "the sweep breaks young backups",
+        sweep_at_once,
+        scenes.a_backups_lease_keeps_every_record,
     ),
     _mutant(
-        "no-adoption",
+        "tier-no-adoption",
         "an outdated pointer survives a forced recovery",
         adopt_nothing,
         scenes.a_forced_recovery_adopts_the_newest_manifest,
     ),
     _mutant(
-        "compacts-ahead",
+        "tier-compacts-ahead",
         "compaction passes the tier's end",
         compact_ahead,
         scenes.compaction_waits_for_the_upload,
     ),
     _mutant(
-        "mirror-ahead",
+        "tier-mirror-ahead",
         "a mirror uploads above its link's limit",
         upload_a_whole_mirror,
         scenes.a_mirror_uploads_only_below_its_limit,
     ),
     _mutant(
-        "cut-ignored",
+        "tier-cut-ignored",
         "a cut leaves the pointer alone",
         keep_the_pointer_at_a_cut,
         scenes.a_cut_takes_records_out_of_the_tier,
     ),
     _mutant(
-        "lease-ignored",
+        "tier-lease-ignored",
         "records are deleted during a backup",
         ignore_leases,
         scenes.a_backups_lease_keeps_every_record,

@@ -68,6 +68,7 @@ async def elect(world, number):
 
 async def readers_wait_out_an_outage(world):
     await offloaded(world)
+    await world.read_all(T)
     world.bucket.is_down = True
     reading = asyncio.ensure_future(world.read_all(T))
     await world.write(T, 100)
