@@ -1,0 +1,83 @@
+"""Work queues and mirror links read a tiered topic as one log, and a tiered mirror changes regions."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import replace
+
+from streamkeep import QueueConsumer
+from streamkeep.coordinators import Target
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.failover import failover
+from streamkeep_common.methods import ENABLE_TIER
+from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest
+from tests.sim.bucket import SimBucket
+from tests.sim.regions import Region, Regions
+from tests.sim.seed_run import until
+from tests.sim.simulation import run_simulation
+from tests.sim.tiers.scenes import T, offloaded, play
+from tests.sim.tiers.world import BROKER_SETTINGS, TIERED, shortened
+from tests.sim.whole_cluster import WholeCluster
+
+
+def test_a_queue_gets_every_job_from_the_bucket_after_an_outage():
+    async def scene(world):
+        await offloaded(world, 60)
+        world.bucket.is_down = True
+        asyncio.get_running_loop().call_later(5, world.bucket.heal)
+        offsets = []
+        async with QueueConsumer(world.client, T, queue="q") as queue:
+            while len(offsets) < 60:
+                jobs = await queue.take(20)
+                offsets += [job.offset for job in jobs]
+                await jobs.ack()
+        assert sorted(offsets) == list(range(60))
+
+    play(scene)
+
+
+async def tiered_region(simulation, prefix, stack):
+    cluster = WholeCluster(simulation, prefix=prefix, broker_settings=BROKER_SETTINGS)
+    bucket = SimBucket(simulation.rng(prefix))
+    cluster.broker_seams["open_bucket"] = bucket.open
+    await cluster.start()
+    region = Region(cluster, stack)
+    await region.client.coordinators.ask(
+        Target.ACTIVE, ENABLE_TIER, EnableTierRequest(url=bucket.url), timeout_s=10
+    )
+    return region
+
+
+async def write_and_release(region, writer, values):
+    await writer.write(T, values)
+    (log,) = (each for each in region.cluster.brokers[1].machine.component.logs if each.topic == T)
+    end = log.log_end_offset
+    await asyncio.sleep(2)
+    await until(lambda: log.log_start_offset >= max(end, log.log_end_offset), 30, "the log leaves the disk")
+
+
+def test_a_tiered_mirror_of_a_tiered_topic_fails_over_and_back():
+    old, copied, lost, new = ([b"%s %d" % (name, n) for n in range(50)] for name in (b"a", b"b", b"c", b"d"))
+
+    async def story(simulation):
+        async with AsyncExitStack() as stack:
+            east, west = [await tiered_region(simulation, each, stack) for each in ("east-", "west-")]
+            regions = Regions(simulation, east, west)
+            local = {name: TIERED[name] for name in ("tier", "local_retention_bytes", "tier_upload_ms")}
+            config = replace(regions.config(T), settings=local)
+            await east.admin.create_topic(T, partitions=1, settings=TIERED)
+            await write_and_release(east, east, old)
+            link = await regions.run_link(config)
+            await write_and_release(west, east, copied)
+            await regions.stop_link(link)
+            assert await west.values(T) == [old + copied]
+            await write_and_release(east, east, lost)
+            await failover(west.client, config.name)
+            await write_and_release(west, west, new)
+            await regions.operate(failback, config)
+            await regions.run_link(config.reversed())
+            assert await east.values(T) == await west.values(T) == [old + copied + new]
+            assert await east.values(f"{T}.diverged") == [lost]
+            assert not east.cluster.failures and not west.cluster.failures
+
+    with shortened():
+        run_simulation(0, story, max_time_s=600)
