@@ -94,6 +94,10 @@ SECTIONS = {
             "streamctl.commands.mirror.command:mirror",
             "Copy topics to another cluster, and move clients there.",
         ),
+        "tier": LazyCommand(
+            "streamctl.commands.tier:tier",
+            "Keep old records in a bucket: enable tiered storage, show its status and verify it.",
+        ),
         "config": LazyCommand(
             "streamctl.commands.config:config",
             "Show the available and current settings of topics and servers.",

@@ -177,6 +177,17 @@ _QUOTA: Shape = {
     "connections": "number?",
 }
 
+_PARTITION_TIER: Shape = {
+    "topic": "text",
+    "partition": "number",
+    "state": "text",
+    "detail": "text?",
+    "uploaded_end_offset": "number",
+    "uploaded_bytes": "number",
+    **dict.fromkeys(("start_offset", "local_start_offset", "high_watermark"), "number?"),
+    **dict.fromkeys(("local_bytes", "pending_bytes", "overdue_ms"), "number?"),
+}
+
 _VERSION: dict[str, Shape] = {
     "subject": "text",
     "version": "number?",
@@ -373,6 +384,7 @@ SHAPES: Mapping[str, Shape] = {
         "origin_id": "text",
         "settings": {"<setting>": "text"},
         "settings_set": ["text"],
+        "tier": [_PARTITION_TIER],
         "partitions": [
             {
                 "partition": "number",
@@ -384,6 +396,34 @@ SHAPES: Mapping[str, Shape] = {
                 "adding_replicas": _IDS,
                 "removing_replicas": _IDS,
                 "last_members": _IDS,
+            }
+        ],
+    },
+    "tier enable": {"url": "text"},
+    "tier status": {
+        "enabled": "flag",
+        "healthy": "flag",
+        "url": "text?",
+        "cluster_id": "text",
+        "delete_delay_ms": "number?",
+        "last_backup_ms": "number?",
+        "brokers": [{"id": "number", "problem": "text?"}],
+        "partitions": [_PARTITION_TIER],
+        "problems": [{"kind": "text", "name": "text", "problem": "text"}],
+    },
+    "tier verify": {
+        "url": "text",
+        "deep": "flag",
+        "intact": "flag",
+        **dict.fromkeys(("partitions", "objects", "size_bytes"), "number"),
+        **dict.fromkeys(("unreferenced_objects", "unreferenced_bytes"), "number"),
+        "unknown_folders": ["text"],
+        "faults": [
+            {
+                "name": "text",
+                "problem": "text",
+                "topic": "text?",
+                **dict.fromkeys(("partition", "start_offset", "end_offset"), "number?"),
             }
         ],
     },

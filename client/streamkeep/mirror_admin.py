@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
-from streamkeep.admin.admin import Admin as ClusterAdmin
+from streamkeep.admin.tier import TierAdmin
 from streamkeep.client import Client
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _logger = get_logger("streamkeep.admin.admin")
 
 
-class Admin(ClusterAdmin):
+class Admin(TierAdmin):
     """Manages topics, groups, transactions, replicas, access control and the coordinator quorum.
 
     `bootstrap` names coordinators ("host:port", comma-separated or as a list), or is a `Client` to share.

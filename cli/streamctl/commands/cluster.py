@@ -211,8 +211,8 @@ def _upgraded(answer: UpgradeFeaturesResponse, *, is_dry: bool) -> str:
 def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> None:
     """Report the cluster's problems. Exits with 0 if it is healthy, 10 if not, and 4 if it is unreachable.
 
-    It checks the quorum, coordinators, brokers, log directories, partition leaders, in-sync replicas, and
-    consumer groups that are over a minute behind and whose lag is growing.
+    It checks the quorum, coordinators, brokers, log directories, partition leaders, in-sync replicas, tiered
+    storage, and consumer groups that are over a minute behind and whose lag is growing.
 
     It also reports what stays until somebody acts: failed connectors, mirror links that do not copy, hanging
     transactions and rack violations. --wait lists these, but neither waits nor fails for them.

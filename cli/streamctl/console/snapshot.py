@@ -17,6 +17,7 @@ from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Problem
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.admin.tier_status import TierStatus
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
@@ -117,6 +118,7 @@ class Snapshot:
     groups: Mapping[str, GroupSummary] = field(default_factory=dict)
     problems: Sequence[Problem] = ()
     held_back: Sequence[TopicPartition] = ()
+    tier: TierStatus | None = None
 
     def within(self, scope: Scope) -> Snapshot:
         """Return the snapshot without the parts outside a user's `scope`. Brokers are always kept."""
@@ -133,7 +135,14 @@ class Snapshot:
             },
             [each for each in self.problems if _is_visible(each, scope)],
             [each for each in self.held_back if each.topic in scope.topics],
+            _tier_within(self.tier, scope),
         )
+
+
+def _tier_within(tier: TierStatus | None, scope: Scope) -> TierStatus | None:
+    if tier is None or not scope.cluster:
+        return None
+    return replace(tier, partitions=[each for each in tier.partitions if each.topic in scope.topics])
 
 
 def topic_of(problem: Problem) -> str:
@@ -142,7 +151,7 @@ def topic_of(problem: Problem) -> str:
 
 
 def _is_visible(problem: Problem, scope: Scope) -> bool:
-    if problem.kind == "partition":
+    if problem.kind == "partition" or (problem.kind == "tier" and topic_of(problem)):
         return topic_of(problem) in scope.topics
     if problem.kind == "rack":
         return problem.name in scope.topics
@@ -186,6 +195,7 @@ class Summarizer:
             self._groups(reading),
             [*problems(state), *unread],
             held_back(reading.leaders),
+            state.tier if isinstance(state.tier, TierStatus) else None,
         )
         if is_due:
             self._record(since_s)

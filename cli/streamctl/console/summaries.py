@@ -104,6 +104,8 @@ def _of_server(problem: Problem) -> Finding:
     text = problem.problem.rstrip(".")
     if problem.kind == "quorum":
         return Finding("bad", f"There is {text}.", "/cluster", "Cluster")
+    if problem.kind == "tier":
+        return Finding("warn", f"Tiered storage, {problem.name}: {text}.", "/cluster", "Cluster")
     if problem.kind in ("rack", "machine"):
         opening = f"Topic {problem.name} has a" if problem.kind == "rack" else "Some"
         return Finding("warn", f"{opening} {text}.", "/cluster", "Cluster")

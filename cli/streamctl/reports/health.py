@@ -12,6 +12,7 @@ from streamctl.reports.balance import imbalances
 from streamctl.reports.group_health import group_problems
 from streamctl.reports.problems import Lasting, Notice, Problem
 from streamctl.reports.quorum import member_state
+from streamctl.reports.tier import read_tier, tier_problems
 from streamctl.reports.topics import partition_state, required_isr_of
 from streamctl.reports.workloads import workload_problems
 from streamctl.text import counted
@@ -22,6 +23,7 @@ from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE, DescribeQuorumRespo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep.admin.tier_status import TierStatus
 
 ORPHANS_NAMED = 10
 
@@ -39,6 +41,7 @@ class ClusterState:
     topics: Sequence[TopicInfo]
     dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]
     loads: Mapping[int, BrokerLoad] = field(default_factory=dict)
+    tier: TierStatus | StreamkeepError | None = None
 
 
 async def check_health(cluster: Cluster) -> list[Problem]:
@@ -49,7 +52,8 @@ async def check_health(cluster: Cluster) -> list[Problem]:
     alive = [broker.broker_id for broker in described.brokers if not broker.fenced]
     dirs = await cluster.admin.describe_all_log_dirs(alive) if alive else {}
     responding = [number for number, each in dirs.items() if not isinstance(each, StreamkeepError)]
-    state = ClusterState(quorum, described.brokers, topics, dirs, await broker_loads(cluster, responding))
+    loads, tier = await asyncio.gather(broker_loads(cluster, responding), read_tier(cluster))
+    state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier)
     if not alive:
         return problems(state)
     names, timeout_s = [each.name for each in topics], cluster.client.request_timeout_s
@@ -106,7 +110,8 @@ def problems(found: ClusterState) -> list[Problem]:
         (Lasting if kind == "rack" else Notice)(kind, name, text)
         for kind, name, text in imbalances(found.brokers, found.topics)
     ]
-    return [*_of_quorum(found.quorum), *_of_brokers(found), *_of_partitions(found.topics), *placement]
+    tier = () if found.tier is None else tier_problems(found.tier)
+    return [*_of_quorum(found.quorum), *_of_brokers(found), *_of_partitions(found.topics), *tier, *placement]
 
 
 def _of_quorum(quorum: DescribeQuorumResponse) -> Iterator[Problem]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from streamctl.reports import tier
 from streamctl.reports.table import Cell, Table
 from streamctl.text import brokers_text, id_list, id_text, setting_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -15,6 +16,7 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep.admin.tier_status import PartitionTier
     from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 
 _COLUMNS = {
@@ -54,6 +56,7 @@ class TopicDescription:
 
     info: TopicInfo
     partitions: Sequence[PartitionDescription]
+    tier: list[PartitionTier] = field(default_factory=list)
 
     @property
     def is_compacted(self) -> bool:
@@ -77,7 +80,16 @@ async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
     if topic.is_compacted:
         await _add_compaction(cluster, online)
     await _add_transactions(cluster, online)
+    if any(each.name == "tier" and (each.value == "on" or not each.is_default) for each in info.settings):
+        await _add_tier(cluster, topic)
     return topic
+
+
+async def _add_tier(cluster: Cluster, topic: TopicDescription) -> None:
+    try:
+        topic.tier.extend((await cluster.admin.describe_tier([topic.info.name])).partitions)
+    except StreamkeepError as error:
+        cluster.warn(f"the sizes in the bucket are unknown: {error.message or error}")
 
 
 async def _add_offsets(cluster: Cluster, partitions: _ByPartition) -> None:
@@ -175,6 +187,7 @@ def topic_fields(topic: TopicDescription) -> dict[str, object]:
         "origin_id": id_text(info.mirror.origin_id or info.topic_id),
         "settings": {setting.name: setting.value for setting in info.settings},
         "settings_set": [setting.name for setting in info.settings if not setting.is_default],
+        "tier": [tier.partition_fields(each) for each in topic.tier],
         "partitions": [_partition_fields(topic, each) for each in topic.partitions],
     }
 

@@ -194,6 +194,12 @@ class Admin(Handle):
     remove_quota = _blocking(AsyncioAdmin.remove_quota)
     list_quotas = _blocking(AsyncioAdmin.list_quotas)
 
+    # --- tiered storage ---
+
+    enable_tier = _blocking(AsyncioAdmin.enable_tier)
+    describe_tier = _blocking(AsyncioAdmin.describe_tier)
+    verify_tier = _blocking(AsyncioAdmin.verify_tier)
+
     # --- features ---
 
     describe_features = _blocking(AsyncioAdmin.describe_features)

@@ -35,6 +35,8 @@ class Cluster:
                           They create topics on first use, as with Kafka's defaults.
     registry              Also serves a schema registry, on a free port of 127.0.0.1; see `registry_url`.
                           It needs the extra `registry-server`, and asks nobody to log in.
+    tier                  Enables tiered storage, with a temporary folder as the bucket. Topics with the
+                          setting `tier=on` use it.
     coordinator_settings  Coordinator settings to override, as strings by name.
     broker_settings       Broker settings to override, as strings by name.
 
@@ -54,6 +56,7 @@ class Cluster:
         secure: bool = False,
         kafka: bool = False,
         registry: bool = False,
+        tier: bool = False,
         coordinator_settings: Mapping[str, str] | None = None,
         broker_settings: Mapping[str, str] | None = None,
     ) -> None:
@@ -67,7 +70,7 @@ class Cluster:
         servers = make_servers(coordinators, brokers, coordinator_settings or {}, broker_settings or {})
         if registry:
             require_registry()
-        self._controls = Controls(servers, registry=registry)
+        self._controls = Controls(servers, registry=registry, tier=tier)
         self._make_loop = make_loop
         self._was_started = False
 

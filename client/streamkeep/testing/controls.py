@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Protocol
 
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.settings import SettingsArgument
+from streamkeep.admin.tier import TierAdmin
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import Record
@@ -74,11 +77,13 @@ class Controls:
     and stops the `Servers`, and uses its own client for everything else.
     """
 
-    def __init__(self, servers: Servers, *, registry: bool = False) -> None:
+    def __init__(self, servers: Servers, *, registry: bool = False, tier: bool = False) -> None:
         self._servers = servers
         self._has_registry = registry
+        self._has_tier = tier
         self._registry_url = ""
         self._exits = AsyncExitStack()
+        self._folders = ExitStack()
         self._client: Client | None = None
         self._topics = 0
         self._starting: asyncio.Task[None] | None = None
@@ -119,6 +124,9 @@ class Controls:
         await self._servers.start()
         self._client = Client(self.bootstrap, tls=self.tls)
         self._exits.push_async_callback(self._client.close)
+        if self._has_tier:
+            folder = self._folders.enter_context(TemporaryDirectory(prefix="streamkeep-testing-bucket-"))
+            await TierAdmin(self._client).enable_tier(Path(folder).as_uri())
         if self._has_registry:
             from streamkeep.registry.options import RegistryOptions
             from streamkeep.registry.server import serving
@@ -133,7 +141,8 @@ class Controls:
         try:
             await self._exits.aclose()
         finally:
-            await self._servers.stop()
+            with self._folders:  # Brokers write to the bucket until they have stopped.
+                await self._servers.stop()
 
     # --- topics ---
 

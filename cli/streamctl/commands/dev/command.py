@@ -81,6 +81,11 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         "is in use, the cluster starts without a registry.  [default: none with --port-base or --secure; "
         "otherwise the port of the last start, initially 8081]",
     ),
+    _option(
+        "--tier",
+        is_flag=True,
+        help="Enable tiered storage, with the folder `bucket` in the data directory. It stays enabled.",
+    ),
     _option("--no-registry", is_flag=True, help="Start no schema registry."),
     _option(
         "--listen",
@@ -176,7 +181,9 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
     registry = RegistryChoice(
         options["registry_port"], options["no_registry"], has_port_base=options["port_base"] is not None
     )
-    extras = shell.Extras(plan.brokers[0].hosts, registry, topics, options["console"], options["dry_run"])
+    extras = shell.Extras(
+        plan.brokers[0].hosts, registry, topics, options["console"], options["dry_run"], options["tier"]
+    )
     running = shell.run_detached if detach else shell.run_attached
     run(running(invocation, Supervisor(plan, store, random.SystemRandom()), store, extras))
 

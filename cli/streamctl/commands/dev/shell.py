@@ -134,6 +134,7 @@ class Extras:
     topics: Mapping[str, NewTopic] = field(default_factory=dict)
     console: bool = False
     only_shows_topic_changes: bool = False
+    tier: bool = False
 
 
 async def run_detached(
@@ -209,6 +210,7 @@ async def _start(
         try:
             if not is_new:
                 await upgrade(supervisor.coordinators, admin_options(store.data_dir))
+            tier = await _enable_tier(supervisor, store) if extras.tier else ""
             topics = await _apply(supervisor, store, extras) if extras.topics else []
             registry = await start_registry(supervisor, store, extras.registry, extras.hosts)
         except BaseException:
@@ -217,10 +219,23 @@ async def _start(
 
     def announce() -> None:
         _announce(invocation, supervisor, store, extras.hosts, is_new=is_new)
-        for text in filter(None, (registry, *topics, *overridden_variables(supervisor.records, os.environ))):
+        overridden = overridden_variables(supervisor.records, os.environ)
+        for text in filter(None, (registry, tier, *topics, *overridden)):
             note(text)
 
     return announce
+
+
+async def _enable_tier(supervisor: Supervisor, store: ClusterStore) -> str:
+    """Give the cluster a folder as its bucket, unless it has a bucket. Return a sentence that names it."""
+    from streamkeep import Admin, Tls
+
+    login = admin_options(store.data_dir)
+    async with Admin(supervisor.coordinators, tls=Tls(**login) if login else None) as admin:
+        if (url := (await admin.describe_tier()).url) is None:
+            (folder := store.data_dir.resolve() / "bucket").mkdir(exist_ok=True)
+            await admin.enable_tier(url := folder.as_uri())
+    return f"Topics with tier=on are uploaded to {url}."
 
 
 async def _apply(supervisor: Supervisor, store: ClusterStore, extras: Extras) -> list[str]:

@@ -202,6 +202,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     A topic that has been mirrored between clusters also shows whether it is writable, frozen (closed to
     writes), a mirror (a read-only copy), or being promoted from a mirror to a writable topic.
     """
+    from streamctl.reports import tier
     from streamctl.reports.topics import (
         describe_topic,
         partitions_table,
@@ -211,8 +212,9 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     )
 
     def show(found: TopicDescription) -> None:
-        summary = summary_table(found)
-        emit(invocation, topic_fields(found), summary, partitions_table(found), settings_table(found))
+        tiered = [tier.partitions_table(found.tier)] if found.tier else []
+        tables = summary_table(found), partitions_table(found), *tiered, settings_table(found)
+        emit(invocation, topic_fields(found), *tables)
 
     query_and_show(invocation, watch_s, lambda cluster: describe_topic(cluster, name), show)
 

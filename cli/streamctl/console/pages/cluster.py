@@ -9,6 +9,7 @@ from streamctl.console.summaries import findings
 from streamctl.console.visit import Visit
 from streamctl.reports.moves import moves_in_progress, moves_table
 from streamctl.reports.quorum import members_table
+from streamctl.reports.tier import topics_table
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
 
 section = Section("Cluster", "/cluster", "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01")
@@ -25,6 +26,8 @@ async def cluster(visit: Visit) -> Values:
         "quorum": snapshot.quorum,
         "brokers": visit.listing(_brokers(snapshot), "brokers"),
         "disks": visit.listing(_disks(snapshot), "disks"),
+        "tier": snapshot.tier,
+        "tiered": visit.listing(topics_table(snapshot.tier.partitions if snapshot.tier else ()), "tiered"),
         "moves": visit.listing(moves_table(moves), "moves"),
         "coordinators": visit.listing(members_table(snapshot.quorum.members), "coordinators"),
     }

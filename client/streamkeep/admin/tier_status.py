@@ -1,0 +1,145 @@
+"""The status of tiered storage, combined from the coordinators' pointers and the brokers' reports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, TopicTier
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.tier_pb2 import DescribeUploadsResponse, PartitionUploads
+
+RETRYING_MS: Final = 60_000
+"""For how long a due upload may fail or wait before that is a problem."""
+OVERDUE_MS: Final = 600_000
+"""For how long a due upload may be queued behind others before that is a problem."""
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionTier:
+    """One tiered partition. The fields that only its leader knows are None if no leader reported them.
+
+    `state` is ok, off, retrying, overdue, failing, unreadable, sweep-stopped or unknown. `detail` gives the
+    cause.
+    """
+
+    topic: str
+    partition: int
+    state: str
+    detail: str
+    uploaded_end_offset: int
+    uploaded_bytes: int
+    start_offset: int | None = None
+    local_start_offset: int | None = None
+    high_watermark: int | None = None
+    local_bytes: int | None = None
+    pending_bytes: int | None = None
+    overdue_ms: int | None = None
+
+    @property
+    def has_problem(self) -> bool:
+        return self.state not in ("ok", "off", "retrying")
+
+
+@dataclass(frozen=True, slots=True)
+class TierStatus:
+    """A cluster's tiered storage. `url` is None if it is not enabled.
+
+    `brokers` says of each unfenced broker why it cannot use the bucket, or is "" if it can.
+    """
+
+    cluster_id: str
+    url: str | None = None
+    delete_delay_ms: int | None = None
+    last_backup_ms: int | None = None
+    has_marker: bool = False
+    brokers: Mapping[int, str] = field(default_factory=dict)
+    partitions: Sequence[PartitionTier] = ()
+
+    @property
+    def bucket_problems(self) -> list[str]:
+        """Why the bucket is not known to be usable by every broker."""
+        found = [f"broker {number}: {problem}" for number, problem in self.brokers.items() if problem]
+        if found or self.url is None:
+            return found
+        if not self.brokers:
+            return ["no broker is online to check the bucket"]
+        return [] if self.has_marker else ["no broker has written to the bucket yet"]
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether every broker can use the bucket, and every leader has reported no problem."""
+        return not self.bucket_problems and not any(each.has_problem for each in self.partitions)
+
+
+def tier_status(
+    described: DescribeTierResponse, reports: Mapping[int, DescribeUploadsResponse | StreamkeepError]
+) -> TierStatus:
+    """Combine the coordinators' description with each unfenced broker's report or error."""
+    if not described.store.url:
+        return TierStatus(described.cluster_id)
+    answered = [each for each in reports.values() if not isinstance(each, StreamkeepError)]
+    # A deposed leader may still report a partition. Its successor is at least as far.
+    claims = sorted(
+        (each for report in answered for each in report.partitions), key=lambda it: it.high_watermark
+    )
+    uploads = {(each.topic_id, each.partition): each for each in claims}
+    return TierStatus(
+        described.cluster_id,
+        described.store.url,
+        described.store.delete_delay_ms,
+        described.store.last_backup_ms or None,
+        bool(described.store.marker),
+        {number: _bucket_problem(report) for number, report in sorted(reports.items())},
+        [each for topic in described.topics for each in _partitions(topic, uploads)],
+    )
+
+
+def _bucket_problem(report: DescribeUploadsResponse | StreamkeepError) -> str:
+    if isinstance(report, StreamkeepError):
+        return f"unknown, since it did not report: {report.message or report}"
+    return report.bucket_problem
+
+
+def _partitions(
+    topic: TopicTier, uploads: Mapping[tuple[bytes, int], PartitionUploads]
+) -> Iterator[PartitionTier]:
+    pointers = {each.partition: each for each in topic.pointers}
+    for number in range(topic.partitions) if topic.is_on else sorted(pointers):
+        pointer, report = pointers.get(number, TierRecord()), uploads.get((topic.topic_id, number))
+        if report is None:
+            detail = "no leader has reported its uploads"
+            yield PartitionTier(topic.name, number, "unknown", detail, pointer.end_offset, pointer.size_bytes)
+            continue
+        state, detail = _state(report, is_on=topic.is_on)
+        yield PartitionTier(
+            topic.name,
+            number,
+            state,
+            detail,
+            report.uploaded_end_offset,
+            report.uploaded_bytes,
+            report.start_offset,
+            report.local_start_offset,
+            report.high_watermark,
+            report.local_bytes,
+            report.pending_bytes,
+            report.overdue_ms,
+        )
+
+
+def _state(report: PartitionUploads, *, is_on: bool) -> tuple[str, str]:
+    """Return the gravest state that applies, and all causes."""
+    detail = "; ".join(filter(None, (report.read_problem, report.problem, report.sweep_problem)))
+    is_retrying = bool(report.problem) and 0 < report.overdue_ms < RETRYING_MS
+    if report.read_problem:
+        return "unreadable", detail
+    if report.problem and not is_retrying:
+        return "failing", detail
+    if report.sweep_problem:
+        return "sweep-stopped", detail
+    if report.overdue_ms >= OVERDUE_MS:
+        return "overdue", "uploads are slower than writes; check tier_upload_rate_bytes and the network"
+    return ("retrying" if is_retrying else "ok" if is_on else "off"), detail
