@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster growth registry-differential installation pinned-seeds
+	mirror disaster tier growth registry-differential installation pinned-seeds
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -47,6 +47,10 @@ mirror: setup ## A mirror link while brokers and the link are killed, and a swit
 
 disaster: setup ## examples/exactly_once.py loses its cluster: failover, failback and switchover under kills (DURATION, NODES)
 	$(BIN)/python -m tests.acceptance.mirroring.disaster $(or $(DURATION),10) $(or $(NODES),3)
+
+tier: setup ## Flights in a tiered topic on MinIO, through kills, an outage and damaged objects (FILE, DURATION)
+	tests/connectors/servers.sh
+	$(BIN)/python -m tests.acceptance.tier $(if $(FILE),--file "$(FILE)") --outage $(or $(DURATION),60)
 
 flights: setup ## A year of flights through six partitions, compared with pandas (FILE)
 	@test -n "$(FILE)" || { echo "usage: make flights FILE=path/to/flights.csv.gz"; exit 2; }

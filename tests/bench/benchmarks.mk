@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-lockstep bench-flushes bench-mirror bench-scale bench-registry
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-lockstep bench-flushes bench-mirror bench-scale bench-registry bench-tier
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -20,6 +20,11 @@ bench-lockstep: setup ## The brokers' CPU time per round and per batch, beside t
 
 bench-flushes: setup ## Flush and commit latency by partitions, also beside another writer (REQUESTS, PEERS=none)
 	$(BIN)/python -m tests.bench.flushes $(if $(REQUESTS),--requests $(REQUESTS)) $(if $(PEERS),--peers $(PEERS))
+
+# It needs about 11 times MIB of disk.
+bench-tier: setup ## Tiered storage on MinIO: reading, producing, a replaced broker and memory (MIB, ROUNDS)
+	tests/connectors/servers.sh
+	$(BIN)/python -m tests.bench.tier $(if $(MIB),--mib $(MIB)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)

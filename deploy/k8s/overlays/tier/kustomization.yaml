@@ -1,0 +1,10 @@
+# Production with tiered storage. It needs the secret `tier-keys`, as deploy/README.md describes.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: streamkeep
+resources: [../production]
+components: [../../components/tier]
+configMapGenerator:
+- name: broker-settings
+  behavior: merge
+  literals: ["STREAMKEEP_BROKER_TIER_OPTIONS=region=us-east-1"]
