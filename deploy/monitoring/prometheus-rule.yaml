@@ -249,6 +249,34 @@ spec:
       labels: {severity: warning}
       annotations: {summary: "{{ $value | humanize }} logins ({{ $labels.mechanism }}) were refused in 5 minutes"}
 
+  - name: streamkeep-tiered-storage
+    rules:
+    - alert: StreamkeepBucketUnusable
+      expr: streamkeep_tier_bucket_usable == 0
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $labels.instance }} cannot use the bucket, so its disks keep every new record"}
+    - alert: StreamkeepUploadsOverdue
+      expr: streamkeep_tier_upload_overdue_seconds > 600
+      for: 1m
+      labels: {severity: warning}
+      annotations: {summary: "an upload of {{ $labels.instance }} has been due for {{ $value | humanizeDuration }}"}
+    - alert: StreamkeepObjectUnreadable
+      expr: streamkeep_tier_unreadable_partitions > 0
+      labels: {severity: critical}
+      annotations: {summary: "readers of {{ $labels.instance }} have met a missing or damaged object in the bucket"}
+    - alert: StreamkeepSweepStopped
+      expr: streamkeep_tier_blocked_sweeps > 0
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $labels.instance }} has stopped deleting expired objects from the bucket"}
+    # 0 means that the cluster has never been backed up.
+    - alert: StreamkeepBackupOld
+      expr: time() - (max by (namespace) (streamkeep_backup_last_success_timestamp_seconds) != 0) > 26 * 3600
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "the newest backup is {{ $value | humanizeDuration }} old"}
+
   - name: streamkeep-connect
     rules:
     - alert: StreamkeepConnectorRefused

@@ -130,9 +130,7 @@ class Trial:
         verified = await self.admin.verify_tier(deep=True, open_bucket=self.tiered.open_bucket)
         assert verified.faults == []
         count = sum(map(len, self.sent))
-        print(
-            f"{count:,} records read back equal by the SDK and by librdkafka; {verified.objects} objects verified"
-        )
+        print(f"{count:,} records read back equal by the SDK and librdkafka, from {verified.objects} objects")
 
     async def restart_brokers(self):
         """This also empties their caches."""
@@ -160,7 +158,7 @@ class Trial:
         assert (await asyncio.wait_for(reading, READ_TIMEOUT_S))[:end] == self.sent[0][:end]
         await self.tiered.uploaded(TOPIC)
         print(
-            f"MinIO stopped for {rounds} s: no producer error, status {states}; the reader waited and continued"
+            f"MinIO stopped for {rounds} s: no producer error, status {states}; the reader waited and resumed"
         )
 
     @asynccontextmanager

@@ -149,7 +149,6 @@ def verify(
     broker's machine, it uses the broker's variables STREAMKEEP_BROKER_TIER_OPTIONS and _CREDENTIALS.
     """
     from streamctl.connection import ask
-    from streamctl.reports import tier as report
     from streamctl.ui.progress import status_line
     from streamkeep_common.seams.buckets.opening import open_bucket
 
@@ -167,6 +166,12 @@ def verify(
 
     with usage_errors():
         found = ask(invocation, work)
+    _show_verification(invocation, found)
+
+
+def _show_verification(invocation: Invocation, found: TierVerification) -> None:
+    from streamctl.reports import tier as report
+
     emit(
         invocation, report.verification_fields(found), *([report.faults_table(found)] if found.faults else [])
     )

@@ -17,6 +17,7 @@ from streamkeep_common.seams.bucket import (
     ObjectMissingError,
 )
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.tasks import start_task
 from streamkeep_common.tier.manifests import covered_by, decode_manifest
 from streamkeep_common.tier.names import BACKUPS_FOLDER, partition_folder, topic_folder_name
 from streamkeep_common.tier.objects import check_object
@@ -89,12 +90,13 @@ class Verifier:
         """Raises UnavailableError if the bucket fails or refuses, since that says nothing about objects."""
         await self._check_marker()
         work = ((topic, pointer) for topic in self._described.topics for pointer in topic.pointers)
+        tasks = [start_task(self._check_partitions(work)) for _ in range(_AT_A_TIME)]
         try:
-            async with asyncio.TaskGroup() as group:
-                for _ in range(_AT_A_TIME):
-                    group.create_task(self._check_partitions(work))
-        except ExceptionGroup as failures:
-            raise failures.exceptions[0] from None
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
         if is_whole_cluster:
             await self._find_unknown_folders()
         self._result.faults.sort(key=lambda each: (each.topic or "", each.partition or 0, each.name))
