@@ -17,6 +17,7 @@ import confluent_kafka
 from streamkeep import Consumer, Producer
 from streamkeep.errors import CorruptLogError
 from streamkeep_common.limits import MIB
+from streamkeep_local.plan import KAFKA_LISTEN
 from tests.support.ports import reserve_address
 from tests.support.streams import flights
 from tests.support.tiered_cluster import URL, tiered_cluster
@@ -27,6 +28,7 @@ LOCAL_BYTES = 8 * MIB
 KILLS = 4
 CHUNK_ROWS = 2_000
 READ_TIMEOUT_S = 120
+KAFKA = {"listeners.kafka.protocol": "kafka"}
 SETTINGS = {
     "tier": "on",
     "retention_ms": -1,
@@ -62,7 +64,7 @@ class Trial:
         return [await self.read(partition) for partition in range(PARTITIONS)]
 
     def read_with_kafka(self):
-        servers = ",".join(each.flags["kafka-listen"] for each in self.cluster.brokers.values())
+        servers = ",".join(each.flags[KAFKA_LISTEN] for each in self.cluster.brokers.values())
         consumer = confluent_kafka.Consumer(
             {
                 "bootstrap.servers": servers,
@@ -99,7 +101,7 @@ class Trial:
                 await leader.kill()
                 await sending
                 await self.cluster.start(leader)
-                await self.admin.wait_until_in_sync([TOPIC], timeout_ms=120_000)
+                await self.admin.wait_until_in_sync(TOPIC, timeout_ms=120_000)
         assert during, "no leader was killed during an upload"
         await self.tiered.uploaded(TOPIC)
         limit = LOCAL_BYTES // PARTITIONS + 2 * MIB
@@ -137,7 +139,7 @@ class Trial:
         for broker in self.cluster.brokers.values():
             assert (status := await broker.stop()) == 0, f"{broker.name} exited with status {status}"
             await self.cluster.start(broker)
-            await self.admin.wait_until_in_sync([TOPIC], timeout_ms=120_000)
+            await self.admin.wait_until_in_sync(TOPIC, timeout_ms=120_000)
 
     async def outage(self, values, seconds):
         await self.restart_brokers()
@@ -219,7 +221,7 @@ class Trial:
 
 async def run(folder, values, outage_s):
     async with tiered_cluster(
-        folder, brokers=3, flags=lambda _: {"kafka-listen": reserve_address()}
+        folder, brokers=3, flags=lambda _: {KAFKA_LISTEN: reserve_address(), **KAFKA}
     ) as tiered:
         await tiered.admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=3, settings=SETTINGS)
         trial = Trial(tiered)

@@ -155,7 +155,7 @@ async def catching_up(folder, mib, *, tier):
         shutil.rmtree(tiered.cluster.data_dir(3))
         await tiered.cluster.start(broker)
         began = time.perf_counter()
-        await tiered.admin.wait_until_in_sync(["t"], timeout_ms=3_600_000)
+        await tiered.admin.wait_until_in_sync("t", timeout_ms=3_600_000)
         seconds = time.perf_counter() - began
         await consume(tiered, "t", mib)
     shutil.rmtree(folder)

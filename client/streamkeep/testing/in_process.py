@@ -8,12 +8,14 @@ import itertools
 import logging
 import random
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from streamkeep.security import Tls
 from streamkeep.testing.failures import ClusterError
 from streamkeep.testing.life import Life
 from streamkeep_broker.broker import Broker
+from streamkeep_common.seams.buckets.opening import open_bucket
 from streamkeep_common.seams.memory.addresses import DOMAIN
 from streamkeep_common.seams.memory.disk import MemoryDisk
 from streamkeep_common.seams.real.clock import RealClock
@@ -218,7 +220,15 @@ def _coordinator(number: int, members: Mapping[int, str], settings: Mapping[str,
 def _broker(number: int, address: str, bootstrap: str, settings: Mapping[str, str]) -> _Server:
     own = {"id": str(number), "listen": address, "coordinators": bootstrap, "data_dirs": _DATA}
     typed = BrokerSettings.of({**BROKER_SETTINGS, **settings, **own})
-    return _Server(f"broker {number}", lambda *place: Broker(typed, **_surroundings(*place)))
+
+    def make(life: Life, disk: MemoryDisk, on_failure: OnFailure) -> Broker:
+        # The bucket's threads must end with the broker, also if it is killed.
+        opener = partial(
+            open_bucket, options=typed.tier_options, credentials=typed.tier_credentials, workers=life.workers
+        )
+        return Broker(typed, open_bucket=opener, **_surroundings(life, disk, on_failure))
+
+    return _Server(f"broker {number}", make)
 
 
 def _surroundings(life: Life, disk: MemoryDisk, on_failure: OnFailure) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """`streamctl tier`, and tiered storage in other commands, on a test cluster whose bucket is a folder."""
 
 import asyncio
+import threading
 from pathlib import Path
 
 import pytest
@@ -33,10 +34,12 @@ async def fill(bootstrap):
 
 @pytest.fixture(scope="module")
 def tiered(tmp_path_factory):
+    threads = set(threading.enumerate())
     with Cluster(tier=True, broker_settings={"retention_check_ms": "100"}) as cluster:
         folder = asyncio.run(fill(cluster.bootstrap))
         yield Streamctl(tmp_path_factory.mktemp("home"), cluster.bootstrap), folder
     assert not folder.exists()
+    assert [each for each in set(threading.enumerate()) - threads if each.name == "bucket"] == []
 
 
 def answer(streamctl, command, *arguments, expect=0):
@@ -97,8 +100,9 @@ def test_a_bucket_that_no_broker_can_use_is_unhealthy(tmp_path):
         streamctl("tier", "enable", (tmp_path / "absent").as_uri(), "--timeout", "1", expect=4)
 
         async def explained():
-            status = await asyncio.to_thread(streamctl, "tier", "status", expect=10)
-            assert b"create or mount it" in status.out
+            async with Admin(cluster.bootstrap) as admin:
+                assert "create or mount it" in (await admin.describe_tier()).brokers[1]
 
         asyncio.run(eventually(explained))
+        assert b"create or mount it" in streamctl("tier", "status", expect=10).out
         assert b"create or mount it" in streamctl("cluster", "health", expect=10).out

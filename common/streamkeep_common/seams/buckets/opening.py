@@ -14,23 +14,26 @@ from streamkeep_common.seams.buckets.folder import FolderBucket
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
 from streamkeep_common.seams.real.workers import RealWorkers
+from streamkeep_common.seams.workers import Workers
 
 _MAX_KEY_FILE_CHARACTERS: Final = 65_536
 
 
-def open_bucket(url: str, *, options: str = "", credentials: str = ENVIRONMENT) -> Bucket:
+def open_bucket(
+    url: str, *, options: str = "", credentials: str = ENVIRONMENT, workers: Workers | None = None
+) -> Bucket:
     """Open a real bucket without sending a request. Raises ValueError, whose message contains no secret.
 
     `options` and `credentials` are the values of `tier_options` and `tier_credentials`. A folder needs
     neither, and does not need obstore.
     """
-    url = checked_bucket_url(url)
+    url, workers = checked_bucket_url(url), workers or RealWorkers()
     if (folder := folder_of(url)) is not None:
         return FolderBucket(
             url,
             Path(folder),
             disk=RealDisk(),
-            workers=RealWorkers(),
+            workers=workers,
             clock=RealClock(),
             rng=random.SystemRandom(),
         )
@@ -46,7 +49,7 @@ def open_bucket(url: str, *, options: str = "", credentials: str = ENVIRONMENT) 
         from streamkeep_common.seams.buckets.object_store import ObjectStoreBucket
     except ModuleNotFoundError as error:
         raise ValueError(f"{url} needs {error.name}: pip install 'streamkeep[tier]'") from None
-    return ObjectStoreBucket(url, configuration, RealWorkers())
+    return ObjectStoreBucket(url, configuration, workers)
 
 
 def _read_key_file(path: str) -> str:
