@@ -10,9 +10,9 @@ It needs the extra `streamkeep[streams]`. The guide is docs/guides/streams.md.
 
 import importlib.util
 
-from streamkeep_local.extras import install_command
-
 if importlib.util.find_spec("msgspec") is None:
+    from streamkeep_local.extras import install_command
+
     raise ModuleNotFoundError(f"streamkeep.streams needs: {install_command('streams')}", name="msgspec")
 
 from streamkeep.streams.aggregates import Aggregate, collect, count, first, last, least, mean, most, total

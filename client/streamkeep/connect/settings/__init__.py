@@ -2,9 +2,9 @@
 
 from importlib.util import find_spec
 
-from streamkeep_local.extras import install_command
-
 if find_spec("msgspec") is None:
+    from streamkeep_local.extras import install_command
+
     raise ModuleNotFoundError(
         f"running connectors needs the extra 'connect': {install_command('connect')}",
         name="msgspec",
