@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier growth registry-differential installation pinned-seeds
+	mirror disaster tier backup growth registry-differential installation pinned-seeds
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -19,6 +19,10 @@ failover: setup ## How long writes pause when a server dies, hangs or leaves (RO
 
 crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS)
 	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(BIN)/pytest -n 2 -q --timeout 3600 tests/integration/crash tests/simulated --ignore tests/simulated/quorum --ignore tests/simulated/replication --ignore tests/simulated/transactions/test_transactions.py tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
+
+backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
+	tests/connectors/servers.sh
+	$(BIN)/python -m tests.acceptance.backup $(RECORDS)
 
 growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
 	$(BIN)/python -m tests.acceptance.growth $(or $(SEED),1)

@@ -90,6 +90,9 @@ SECTIONS = {
         "quorum": LazyCommand(
             "streamctl.commands.quorum.command:quorum", "Show and change the quorum of coordinators."
         ),
+        "backup": LazyCommand(
+            "streamctl.commands.backup:backup", "Back up topics, groups and queues, and restore them."
+        ),
         "mirror": LazyCommand(
             "streamctl.commands.mirror.command:mirror",
             "Copy topics to another cluster, and move clients there.",

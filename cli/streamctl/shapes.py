@@ -347,6 +347,23 @@ _REGION_CHANGE: Shape = {
     "point_time_ms": "number?",
     "pause_ms": "number?",
 }
+_BACKUP: Shape = {
+    **dict.fromkeys(("name", "cluster_id", "problem"), "text"),
+    **dict.fromkeys(("time_ms", "size_bytes"), "number"),
+    **{key: ["text"] for key in ("topics", "groups", "warnings")},
+}
+_BACKUP_SHAPES: Mapping[str, Shape] = {
+    "backup create": _BACKUP,
+    "backup list": [_BACKUP],
+    "backup verify": {"backup": _BACKUP, "objects": "number", "problems": ["text"]},
+    "backup copy": {"backup": _BACKUP, "objects": "number", "problems": ["text"]},
+    "backup restore": {
+        "backup": _BACKUP,
+        "dry_run": "flag",
+        **dict.fromkeys(("acls", "quotas"), "number"),
+        **{key: ["text"] for key in ("topics", "unchanged_topics", "groups", "users", "missing", "warnings")},
+    },
+}
 _MIRROR_SHAPES: Mapping[str, Shape] = {
     **{f"mirror {verb}": _REGION_CHANGE for verb in ("switchover", "failover", "failback")},
     "mirror drill": {
@@ -527,6 +544,7 @@ SHAPES: Mapping[str, Shape] = {
     "group delete": ["text"],
     "group delete-offsets": [{"topic": "text", "partition": "number", "committed": "number"}],
     **_QUEUE_SHAPES,
+    **_BACKUP_SHAPES,
     **_MIRROR_SHAPES,
     "transaction list": [_TRANSACTION],
     "transaction describe": _TRANSACTION,

@@ -77,6 +77,16 @@ spec:
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
+metadata: {name: backup, namespace: streamkeep}
+spec:
+  commonName: backup
+  secretName: backup-tls
+  usages: [digital signature, client auth]
+  privateKey: {algorithm: ECDSA}
+  issuerRef: {name: streamkeep-ca}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
 metadata: {name: mirror, namespace: streamkeep}
 spec:
   commonName: mirror

@@ -45,5 +45,6 @@ issue admin extendedKeyUsage=clientAuth
 issue connect extendedKeyUsage=clientAuth
 issue console extendedKeyUsage=clientAuth
 issue mirror extendedKeyUsage=clientAuth
+issue backup extendedKeyUsage=clientAuth
 issue registry extendedKeyUsage=serverAuth,clientAuth \
   "subjectAltName=DNS:streamkeep-registry,DNS:streamkeep-registry.$namespace.svc"

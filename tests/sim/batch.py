@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from tests.sim.backups import story as backups_story
 from tests.sim.classic import story as classic_story
 from tests.sim.groups import report as groups_report
 from tests.sim.groups import story as groups_story
@@ -39,6 +40,7 @@ WORLDS = {
     "kafka-transactions": SimulatedWorld(
         kafka_transactions_story.run_seed, kafka_transactions_story.REQUIRED
     ),
+    "backups": SimulatedWorld(backups_story.run_seed, backups_story.REQUIRED),
     "mirroring": SimulatedWorld(mirroring_story.run_seed, mirroring_story.REQUIRED),
     "programs": SimulatedWorld(programs_story.run_seed, programs_story.REQUIRED),
     "queue-programs": SimulatedWorld(queues_story.run_programs_seed, queues_story.PROGRAMS_REQUIRED),

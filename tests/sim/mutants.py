@@ -33,6 +33,7 @@ from streamkeep_proto.v1.raft_pb2 import AppendRequest, RaftMessage
 from tests.property import test_raft_core
 from tests.property.raft_chaos import judge
 from tests.sim import bucket_mutants
+from tests.sim.backups import mutants as backup_mutants
 from tests.sim.classic import mutants as classic_mutants
 from tests.sim.disk.files import SimFile
 from tests.sim.groups import mutants as groups_mutants
@@ -192,6 +193,7 @@ MUTANTS = (
     *transactions_mutants.MUTANTS,
     *kafka_transactions_mutants.MUTANTS,
     *mirroring_mutants.MUTANTS,
+    *backup_mutants.MUTANTS,
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
     *recovery_mutants.MUTANTS,

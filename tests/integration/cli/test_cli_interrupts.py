@@ -137,6 +137,7 @@ ASKING = {
     "group list": "",
     "group members": "g",
     "group reset": "g t --to-earliest",
+    "backup create": "",
     "mirror delete": "m --yes",
     "mirror failover": "m --yes",
     "mirror list": "",
@@ -212,6 +213,7 @@ ASKING = {
 }
 """Every command that asks a cluster something, with what it needs."""
 NOT_ASKING = {
+    "backup restore": "it first reads a bucket",
     "cluster init": "it asks the members that it names",
     "context show": "it reads a file",
 }

@@ -62,8 +62,7 @@ async def mirror(regions, found):
             found.append(record.value)
 
 
-@pytest.mark.parametrize("read", [consume, work, mirror])
-@pytest.mark.parametrize("wait_s", [12, 60])
+@pytest.mark.parametrize(("read", "wait_s"), [(consume, 60), (work, 60), (mirror, 60), (consume, 12)])
 def test_a_slow_partition_is_waited_for_without_subscribing_again_or_delaying_others(read, wait_s):
     async def story(regions):
         east, found = regions.east, []

@@ -1,0 +1,309 @@
+"""`streamctl backup create|list|verify|copy|restore`: backups of topics, groups and queues."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, contextmanager
+from dataclasses import asdict, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from streamctl.contexts.danger import confirm_change
+from streamctl.errors import CommandError, ExitCode
+from streamctl.invocation import (
+    Invocation,
+    Seconds,
+    cluster_options,
+    dry_run_option,
+    local_list_options,
+    local_options,
+    pass_invocation,
+    usage_errors,
+    yes_option,
+)
+from streamctl.reports.table import Alarming, Table
+from streamctl.text import counted, size_text
+from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.output import emit, note
+from streamctl.ui.progress import Advance, bytes_bar, progress_bar
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep.backup import Archive, BackupInfo, Progress, RestoreReport, Verification
+    from streamkeep_common.seams.bucket import Bucket
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket") -> F:
+    variable = f"STREAMKEEP_{prefix.upper()}"
+    function = click.option(
+        f"--{prefix}-credentials",
+        envvar=f"{variable}_CREDENTIALS",
+        default="environment",
+        metavar="SOURCE",
+        help=f"Where the {whose}'s keys are: environment (the default), machine, or the path of a file.",
+    )(function)
+    return click.option(
+        f"--{prefix}-options",
+        envvar=f"{variable}_OPTIONS",
+        default="",
+        metavar="NAME=VALUE,...",
+        help=f"The {whose}'s options, such as endpoint=URL and region=NAME.",
+    )(function)
+
+
+_name_option = click.option("--name", metavar="BACKUP", help="This backup instead of the newest.")
+
+
+@click.group(cls=NounGroup)
+def backup() -> None:
+    """Back up tiered topics with their groups and queues, and restore them."""
+
+
+@backup.command()
+@click.option(
+    "--topic", "topics", multiple=True, metavar="PATTERN", help="Only these topics. May be repeated."
+)
+@click.option("--exclude", multiple=True, metavar="PATTERN", help="Leave these topics out. May be repeated.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(min=1, max=1_800),
+    default=1_800,
+    show_default=True,
+    metavar="SECONDS",
+    help="Fail if the backup takes longer.",
+)
+@_bucket_options
+@cluster_options
+@pass_invocation
+def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: str, **options: Any) -> None:
+    """Create a backup in the cluster's bucket, while clients keep running.
+
+    Every selected topic needs tier=on. In a pattern, * matches any text. Retention, compaction and the
+    deletion of records are suspended until the backup is complete.
+    """
+    from streamctl.connection import ask
+    from streamkeep.backup import create_backup
+
+    opener = partial(_open, options=tier_options, credentials=tier_credentials)
+    with _bar(partial(progress_bar, "uploading partitions")) as progress:
+        info = ask(invocation, lambda it: create_backup(it.client, opener, progress=progress, **options))
+    emit(invocation, asdict(info), _table([info]))
+    _warn(info.warnings)
+
+
+@backup.command("list")
+@click.argument("url")
+@_bucket_options
+@local_list_options
+@pass_invocation
+def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_credentials: str) -> None:
+    """List the backups in the bucket at URL, oldest first. This needs no cluster."""
+    found = _read(url, tier_options, tier_credentials, lambda archive: archive.list_backups())
+    emit(invocation, [asdict(each) for each in found], _table(found), names=[each.name for each in found])
+    _warn(each.problem for each in found if each.problem)
+
+
+@backup.command()
+@click.argument("url")
+@_name_option
+@_bucket_options
+@local_options
+@pass_invocation
+def verify(
+    invocation: Invocation, /, *, url: str, name: str | None, tier_options: str, tier_credentials: str
+) -> None:
+    """Read a whole backup and check every checksum. Exits with 10 if an object is missing or damaged."""
+    from streamkeep.backup import verify_backup
+
+    with _bar(bytes_bar) as progress:
+        result = _read(
+            url, tier_options, tier_credentials, partial(verify_backup, name=name, progress=progress)
+        )
+    _show_objects(invocation, result)
+    for problem in result.problems:
+        note(problem)
+    if result.problems:
+        problems = counted(len(result.problems), "problem")
+        raise CommandError(f"backup {result.backup.name} has {problems}", ExitCode.UNHEALTHY)
+    note(f"read {counted(result.objects, 'object')}: the backup is whole")
+
+
+@backup.command()
+@click.argument("url")
+@click.argument("destination")
+@_name_option
+@_bucket_options
+@partial(_bucket_options, prefix="destination", whose="destination")
+@local_options
+@pass_invocation
+def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | None, **access: str) -> None:
+    """Copy a backup with all its records to the bucket DESTINATION, where it never expires.
+
+    Objects that an earlier copy has written there are checked and kept. If interrupted, run this again.
+    """
+    from streamkeep.backup import copy_backup
+
+    async def work(archive: Archive) -> Verification:
+        async with _archive(
+            destination, access["destination_options"], access["destination_credentials"]
+        ) as other:
+            return await copy_backup(archive, other, name, progress=progress)
+
+    with _bar(bytes_bar) as progress:
+        result = _read(url, access["tier_options"], access["tier_credentials"], work)
+    _show_objects(invocation, result)
+    note(f"copied the backup and its {counted(result.objects, 'object')}")
+
+
+@backup.command()
+@click.argument("url")
+@_name_option
+@click.option("--at", metavar="TIME", help="The newest backup up to this time, such as 2026-12-26T08:00Z.")
+@click.option("--topic", "topics", multiple=True, metavar="TOPIC", help="Only this topic. May be repeated.")
+@click.option("--as", "rename_to", metavar="NAME", help="Give the one --topic this name.")
+@click.option("--latest", is_flag=True, help="Add what was uploaded later, even parts of transactions.")
+@click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
+@_bucket_options
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def restore(
+    invocation: Invocation,
+    /,
+    *,
+    url: str,
+    name: str | None,
+    at: str | None,
+    dry_run: bool,
+    yes: bool,
+    **options: Any,
+) -> None:
+    """Restore a backup from the bucket at URL into this cluster, with its offsets, groups and queues.
+
+    A restore never overwrites a topic, and never writes to URL. The topics are read-only until it has
+    finished. If it is interrupted, run it again. Without --topic, it also restores the ACLs and quotas.
+    """
+    from streamctl.connection import ask
+    from streamkeep.backup import restore_backup
+
+    if options["rename_to"] is not None and len(options["topics"]) != 1:
+        raise click.UsageError("--as needs exactly one --topic")
+    if name is not None and at is not None:
+        raise click.UsageError("--name and --at cannot be used together")
+    access = options.pop("tier_options"), options.pop("tier_credentials")
+
+    async def run(cluster: Cluster, **more: Any) -> RestoreReport:
+        async with _archive(url, *access) as archive:
+            return await restore_backup(cluster.client, archive, **options, **more)
+
+    report = ask(
+        invocation, partial(run, name=name, at_ms=None if at is None else _time_ms(at), dry_run=True)
+    )
+    _show_plan(report)
+    if report.topics and not dry_run:
+        confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
+        shown = report.warnings
+        with _bar(bytes_bar) as progress:
+            report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
+        _warn(each for each in report.warnings if each not in shown)
+    _show_restore(invocation, report, dry_run=dry_run)
+
+
+def _show_plan(report: RestoreReport) -> None:
+    if report.topics:
+        topics, groups = counted(len(report.topics), "topic"), counted(len(report.groups), "group")
+        access = f"{counted(report.acls, 'ACL')} and {counted(report.quotas, 'quota')}"
+        note(f"backup {report.backup.name}: {topics}, {groups}, {access} to restore")
+    _warn(report.warnings)
+
+
+def _show_restore(invocation: Invocation, report: RestoreReport, *, dry_run: bool) -> None:
+    rows = [(each, "would be restored" if dry_run else "restored") for each in report.topics]
+    rows += [(each, "already restored") for each in report.unchanged_topics]
+    emit(invocation, {**asdict(report), "dry_run": dry_run}, Table(("TOPIC", "RESULT"), rows))
+    if report.missing:
+        note(f"the records of {counted(len(report.missing), 'object')} were left out, as listed above")
+    if report.users:
+        note(f"a backup has no passwords; run `streamctl user create` for: {', '.join(report.users)}")
+
+
+def _show_objects(invocation: Invocation, result: Verification) -> None:
+    problem = counted(len(result.problems), "problem") if result.problems else ""
+    emit(invocation, asdict(result), _table([replace(result.backup, problem=problem)]))
+
+
+def _table(backups: Iterable[BackupInfo]) -> Table:
+    rows = [
+        (
+            it.name,
+            it.cluster_id,
+            len(it.topics),
+            len(it.groups),
+            Alarming("damaged") if it.problem else size_text(it.size_bytes),
+        )
+        for it in backups
+    ]
+    return Table(("NAME", "CLUSTER", "TOPICS", "GROUPS", "SIZE"), rows, optional=("CLUSTER",))
+
+
+def _warn(warnings: Iterable[str]) -> None:
+    for each in warnings:
+        note(f"warning: {each}")
+
+
+def _time_ms(text: str) -> int:
+    """Parse --at. A bare number is refused, because its unit would be a guess."""
+    from streamctl.selection.offset_grammar import Kind
+    from streamctl.ui.positions import parse_position
+
+    if text.lstrip("+-").isdigit() or (at := parse_position(f"@{text}", "--at")).kind is not Kind.TIME:
+        raise click.UsageError("--at takes a time such as 2026-12-26T08:00Z, or an age such as -6h")
+    return at.value
+
+
+def _open(url: str, *, options: str, credentials: str) -> Bucket:
+    from streamkeep.backup import open_bucket
+
+    with usage_errors():
+        return open_bucket(url, options=options, credentials=credentials)
+
+
+@asynccontextmanager
+async def _archive(url: str, options: str, credentials: str) -> AsyncIterator[Archive]:
+    from streamkeep.backup import Archive
+
+    async with Archive(_open(url, options=options, credentials=credentials)) as archive:
+        yield archive
+
+
+def _read(url: str, options: str, credentials: str, work: Callable[[Archive], Awaitable[T]]) -> T:
+    from streamctl.ui.interrupts import run
+
+    async def read() -> T:
+        async with _archive(url, options, credentials) as archive:
+            return await work(archive)
+
+    return run(read())
+
+
+@contextmanager
+def _bar(draw: Callable[[int], AbstractContextManager[Advance]]) -> Iterator[Progress]:
+    """Yield a function that shows progress in a bar, which is drawn once the total is known."""
+    advance: Advance | None = None
+    shown = 0
+
+    def show(done: int, total: int) -> None:
+        nonlocal advance, shown
+        advance = advance or stack.enter_context(draw(total))
+        advance(done - shown)
+        shown = done
+
+    with ExitStack() as stack:
+        yield show

@@ -1,0 +1,263 @@
+"""Finds backups in a bucket, and reads their objects. Nothing that is read is trusted."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Final, NamedTuple, Self, TypeVar
+
+from streamkeep.backup import stored
+from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of
+from streamkeep.backup.reports import BackupError, BackupInfo, Progress, UnreadableObjectError
+from streamkeep.mirror.frames import Chunk
+from streamkeep.mirror.points import partitions_of
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import CorruptLogError
+from streamkeep_common.retry import RetryPolicy, call_with_retries
+from streamkeep_common.seams.bucket import (
+    Bucket,
+    BucketError,
+    BucketUnavailableError,
+    ObjectDamagedError,
+    ObjectMissingError,
+    is_object_name,
+)
+from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.tasks import run_together
+from streamkeep_common.tier.manifests import covered_by, decode_manifest
+from streamkeep_common.tier.names import BACKUPS_FOLDER, partition_folder
+from streamkeep_common.tier.sweep import manifests_in
+from streamkeep_proto.v1.backup_pb2 import StoredBackup
+from streamkeep_proto.v1.tier_pb2 import TierManifest
+
+AT_ONCE: Final = 4
+"""How many objects are in memory at a time. Each takes up to three times its size of 64 MiB."""
+
+T = TypeVar("T")
+
+
+class Archive:
+    """The backups in `bucket`, which is the place that `tier enable` named, a cluster's folder in it, or a
+    copy. Use it with `async with`, which closes the bucket.
+
+    A request is repeated for `retry_ms` while the bucket is unavailable. Failures raise BackupError.
+    """
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        *,
+        retry_ms: int = 60_000,
+        clock: Clock | None = None,
+        rng: random.Random | None = None,
+    ) -> None:
+        self.bucket = bucket
+        self._clock, self._rng = clock or RealClock(), rng or random.Random()  # noqa: S311 - for jitter
+        self._policy = RetryPolicy(first_wait_ms=100, max_wait_ms=5_000, budget_ms=retry_ms)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.bucket.close()
+
+    async def request(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Make one request to the bucket, with retries."""
+        try:
+            return await call_with_retries(
+                call,
+                clock=self._clock,
+                rng=self._rng,
+                policy=self._policy,
+                retriable=lambda error: isinstance(error, BucketUnavailableError),
+            )
+        except (ObjectMissingError, ObjectDamagedError) as error:
+            raise UnreadableObjectError(str(error)) from None
+        except BucketError as error:
+            raise BackupError(str(error), advice="Check the bucket's URL, options and keys.") from None
+
+    async def find(self, name: str | None = None, *, at_ms: int | None = None) -> Backup:
+        """Return the backup `name`, or the newest one up to `at_ms`. A damaged one is never passed over."""
+        if name is not None and at_ms is not None:
+            raise ValueError("choose a backup either by its name or by a time")
+        listed = [each for each in await self._listing() if name in (None, each.name)]
+        if len(folders := sorted({each.folder for each in listed})) > 1:
+            raise BackupError(
+                f"{self.bucket.url} has backups of several clusters: {' '.join(folders)}",
+                advice="Add one cluster's folder to the URL, or name a backup.",
+            )
+        for second_ms in sorted({it.second_ms for it in listed if at_ms is None or it.second_ms <= at_ms})[
+            ::-1
+        ]:
+            backups = [await self._open(each) for each in listed if each.second_ms == second_ms]
+            if backups := [each for each in backups if at_ms is None or each.info.time_ms <= at_ms]:
+                return max(backups, key=lambda each: each.info.time_ms)
+        which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
+        raise BackupError(f"{self.bucket.url} has no backup{which}")
+
+    async def forget(self, cluster_id: str, *, before_ms: int) -> None:
+        """Delete the cluster's backups that are older than `before_ms`. Their records are the brokers'."""
+        for each in await self._listing_of(cluster_id + "/"):
+            if each.second_ms + 1_000 <= before_ms:
+                await self.request(partial(self.bucket.delete, each.folder + stored.key_of(each.name)))
+
+    async def _listing(self) -> list[_Listed]:
+        folders = await self.request(self.bucket.list_folders)
+        if BACKUPS_FOLDER in folders and (found := await self._listing_of("")):
+            return found
+        return [it for each in filter(is_object_name, folders) for it in await self._listing_of(each + "/")]
+
+    async def _listing_of(self, folder: str) -> list[_Listed]:
+        found = []
+        for each in await self.request(partial(self.bucket.list_objects, folder + BACKUPS_FOLDER)):
+            name = each.name.rpartition("/")[2].removesuffix(stored.SUFFIX)
+            if each.name == folder + stored.key_of(name) and (second_ms := stored.time_in(name)) is not None:
+                found.append(_Listed(folder, name, second_ms))
+        return found
+
+    async def _open(self, listed: _Listed) -> Backup:
+        key = listed.folder + stored.key_of(listed.name)
+        try:
+            backup = stored.decode(await self.request(partial(self.bucket.get, key)))
+        except ValueError as error:
+            raise UnreadableObjectError(f"object {self.bucket.url}/{key} cannot be used: {error}") from None
+        return Backup(self, listed.folder, listed.name, backup)
+
+    async def list_backups(self) -> list[BackupInfo]:
+        """Return all backups, oldest first. This does not check that their records still exist."""
+        found = []
+
+        async def describe(each: _Listed) -> None:
+            try:
+                found.append((await self._open(each)).info)
+            except UnreadableObjectError as error:
+                found.append(BackupInfo(each.name, each.second_ms, problem=error.message))
+
+        await in_parallel(describe, await self._listing())
+        return sorted(found, key=lambda each: (each.time_ms, each.name))
+
+
+class _Listed(NamedTuple):
+    folder: str
+    name: str
+    second_ms: int
+
+
+class Content(NamedTuple):
+    """A verified object, and those of its frames that belong to the backup."""
+
+    data: bytes
+    chunks: list[Chunk]
+
+
+class Backup:
+    """One backup. Keys are relative to the cluster's `folder`, which is empty or ends with a slash."""
+
+    def __init__(self, archive: Archive, folder: str, name: str, backup: StoredBackup) -> None:
+        self.stored = backup
+        self.info = stored.info_of(name, backup)
+        self.url = f"{archive.bucket.url}/{folder}".removesuffix("/")
+        self.partitions = dict(partitions_of(backup.point))
+        self._archive = archive
+        self._folder = folder
+        self._topics = {
+            it.topic: (it.topic_id, saved)
+            for it, saved in zip(backup.point.topics, backup.topics, strict=True)
+        }
+
+    async def get(self, key: str) -> bytes:
+        return await self._archive.request(partial(self._archive.bucket.get, self._folder + key))
+
+    async def put(self, key: str, data: bytes) -> None:
+        await self._archive.request(partial(self._archive.bucket.put, self._folder + key, data))
+
+    async def store(self) -> None:
+        """Write the backup's own object, which makes it visible."""
+        await self.put(stored.key_of(self.info.name), stored.encode(self.stored))
+
+    def manifest_name(self, partition: TopicPartition) -> str:
+        """Return the key of the partition's manifest, or "" if the backup has no records of it."""
+        name = self._topics[partition.topic][1].pointers[partition.partition].manifest
+        return name and f"{self._folder_of(partition)}/{name}"
+
+    async def pieces(self, partition: TopicPartition, *, may_lack_manifest: bool = False) -> list[Piece]:
+        """Return the objects with the partition's records, in order. Raises BackupError if they do not match
+        the restore point.
+
+        With `may_lack_manifest`, an unreadable manifest gives one unreadable piece for all the records.
+        """
+        point, key = self.partitions[partition], self.manifest_name(partition)
+        if not key:
+            return []
+        pointer = self._topics[partition.topic][1].pointers[partition.partition]
+        try:
+            manifest = covered_by(await self._manifest(key), pointer)
+        except UnreadableObjectError as error:
+            whole = Piece(partition, key, None, point.log_start_offset, point.end_offset, error.message)
+            if may_lack_manifest:
+                return [whole]
+            raise whole.error(error.message) from None
+        return pieces_of(partition, self._folder_of(partition), manifest, point)
+
+    async def with_later_pieces(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
+        """Return `pieces`, and the objects that were uploaded after the partition's restore point."""
+        folder, point = self._folder_of(partition), self.partitions[partition]
+        listing = await self._archive.request(
+            partial(self._archive.bucket.list_objects, self._folder + folder)
+        )
+        names = manifests_in(each.name.rpartition("/")[2] for each in listing)
+        by_token, newest_first = {each.token: each for each in names}, []
+        oldest = self._topics[partition.topic][1].pointers[partition.partition].generation
+        name = by_token.pop(names[0].token) if names else None
+        while name is not None and name.generation >= oldest:
+            newest_first.append(manifest := await self._manifest(f"{folder}/{name}"))
+            # A compacted topic's newest manifest may lack tombstones that an earlier one has.
+            if manifest.start_offset <= point.end_offset and manifest.compacted_end <= point.end_offset:
+                break
+            name = by_token.pop(name.parent, None)
+        return pieces + later_pieces(partition, folder, newest_first[::-1], point)
+
+    async def read(self, piece: Piece) -> Content:
+        """Read and verify an object. Raises UnreadableObjectError, which names its offsets."""
+        if piece.entry is None:
+            raise piece.error(piece.problem)
+        try:
+            data = await self.get(piece.name)
+            return Content(data, chunks_in(piece, piece.entry, data, f"{self.url}/{piece.name}"))
+        except (UnreadableObjectError, CorruptLogError) as error:
+            raise piece.error(error.message) from None
+
+    async def _manifest(self, key: str) -> TierManifest:
+        try:
+            return decode_manifest(await self.get(key), f"{self.url}/{key}")
+        except CorruptLogError as error:
+            raise UnreadableObjectError(error.message) from None
+
+    def _folder_of(self, partition: TopicPartition) -> str:
+        topic_id = self._topics[partition.topic][0]
+        return partition_folder("", partition.topic, topic_id, partition.partition).removeprefix("/")
+
+
+class Meter:
+    """Adds up the work that has been done, and reports it."""
+
+    def __init__(self, total: int, progress: Progress) -> None:
+        self._done, self._total, self._progress = 0, total, progress
+        progress(0, total)
+
+    def add(self, amount: int) -> None:
+        self._done += amount
+        self._progress(min(self._done, self._total), self._total)
+
+
+async def in_parallel(step: Callable[[T], Awaitable[None]], items: Iterable[T]) -> None:
+    """Run `step` for each item, AT_ONCE at a time. The first failure cancels the others."""
+    remaining = iter(items)
+
+    async def work() -> None:
+        for item in remaining:
+            await step(item)
+
+    await run_together(*(work() for _ in range(AT_ONCE)))

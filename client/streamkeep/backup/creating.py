@@ -1,0 +1,247 @@
+"""Creates a backup: it takes a restore point, waits until the bucket has its records, and stores it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import Final
+
+from streamkeep.backup import stored, tiers
+from streamkeep.backup.archive import Archive, Backup, in_parallel
+from streamkeep.backup.pieces import MismatchError
+from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import describe_topics
+from streamkeep.mirror.cluster_source import source_topic
+from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
+from streamkeep.mirror.operations.plans import listed
+from streamkeep.mirror.operations.readiness import QUEUE_STATE_BYTES
+from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.mirror.planning import is_tiered
+from streamkeep.mirror.points import covers, partitions_of
+from streamkeep.mirror.source import SourceTopic
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, UnknownTopicError
+from streamkeep_common.image.access import acl_to_record, quota_to_record
+from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.seams.bucket import BucketOpener
+from streamkeep_common.seams.buckets import opening
+from streamkeep_proto.v1.backup_pb2 import StoredBackup
+from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
+
+MAX_WAIT_S: Final = 1_800.0
+"""The longest lease."""
+_POLL_S: Final = 0.25
+_RELEASE_S: Final = 5.0
+
+_logger = get_logger(__name__)
+
+
+async def create_backup(
+    client: Client,
+    open_bucket: BucketOpener = opening.open_bucket,
+    *,
+    topics: Collection[str] = (),
+    exclude: Collection[str] = (),
+    wait_s: float = MAX_WAIT_S,
+    progress: Progress = no_progress,
+) -> BackupInfo:
+    """Back up the topics that match `topics` (default: all) and not `exclude`, in which `*` matches any text.
+
+    `open_bucket` is given the URL of the cluster's bucket. Backups that have expired are removed from it.
+    Raises BackupError if a selected topic has `tier=off`, or if the backup takes longer than `wait_s`.
+    """
+    if isinstance(topics, str) or isinstance(exclude, str):
+        raise TypeError("topics and exclude must be collections of patterns, not strings")
+    if not 0 < wait_s <= MAX_WAIT_S:
+        raise ValueError(f"wait_s must be above 0 and at most {MAX_WAIT_S:g}, not {wait_s}")
+    if not (url := await tiers.tier_url(client)):
+        raise BackupError("the cluster has no bucket", advice="Give it one with `streamctl tier enable URL`.")
+    async with Archive(open_bucket(url), clock=client.clock, rng=client.rng) as archive:
+        creation = _Creation(client, archive, topics, exclude, progress)
+        await creation.select()
+        ending = LeaseBackupRequest(lease_id=client.rng.randbytes(ID_BYTES))
+        try:
+            await tiers.lease(
+                client, LeaseBackupRequest(lease_id=ending.lease_id, duration_ms=round(wait_s * 1_000))
+            )
+            backup = await creation.run(wait_s)
+            ending.is_complete = True
+        finally:
+            try:
+                await tiers.lease(client, ending, timeout_s=None if ending.is_complete else _RELEASE_S)
+            except StreamkeepError as error:
+                _logger.warning(
+                    "could not end the backup's lease, which expires within %g s: %s", wait_s, error
+                )
+        await _forget_expired(client, archive, backup.info)
+        return backup.info
+
+
+class _Creation:
+    """The steps of one `create_backup`, which start over if the topics change beneath them."""
+
+    def __init__(
+        self,
+        client: Client,
+        archive: Archive,
+        topics: Collection[str],
+        exclude: Collection[str],
+        progress: Progress,
+    ) -> None:
+        self._client = client
+        self._archive = archive
+        self._patterns = topics
+        self._exclude = exclude
+        self._progress = progress
+        self._mirrors: list[str] = []
+        self._waiting: Collection[TopicPartition] = ()
+        self._last_error = ""
+
+    async def select(self) -> list[SourceTopic]:
+        """Return the selected topics. Raises BackupError if any of them cannot be backed up."""
+        found = await describe_topics(self._client, lambda each: self._selects(each.name))
+        if unmatched := [it for it in self._patterns if not any(fnmatchcase(name, it) for name in found)]:
+            raise BackupError(f"no topic matches {listed(unmatched)}", advice="Check the names and the ACLs.")
+        # The end of a mirror may divide its source's transactions.
+        topics = [source_topic(each) for each in found.values()]
+        self._mirrors = [each.name for each in topics if each.mirror_of]
+        if not (topics := [each for each in topics if not each.mirror_of]):
+            raise BackupError("there is no topic to back up", advice="Mirrors are backed up in their source.")
+        if local := [each.name for each in topics if not is_tiered(found[each.name])]:
+            raise BackupError(
+                f"these topics have tier=off: {listed(local)}",
+                advice="Run `streamctl topic alter TOPIC --set tier=on`, or leave them out with --exclude.",
+            )
+        return topics
+
+    async def run(self, wait_s: float) -> Backup:
+        try:
+            async with asyncio.timeout(wait_s):
+                while (backup := await self._try()) is None:
+                    await self._client.clock.sleep(_POLL_S)
+        except TimeoutError:
+            reasons = [f"{listed(self._waiting)} had not been uploaded"] if self._waiting else []
+            reasons += sorted(await tiers.upload_problems(self._client, self._waiting))[:5]
+            why = "; ".join(filter(None, [*reasons, self._last_error])) or "the cluster or the bucket is slow"
+            raise BackupError(
+                f"no backup was made within {wait_s:g} s: {why}",
+                advice="See `streamctl tier status`, and `streamctl transaction list` for open transactions.",
+            ) from None
+        await backup.store()
+        return backup
+
+    async def _try(self) -> Backup | None:
+        try:
+            return await self._attempt()
+        except StreamkeepError as error:
+            if not (error.retriable or isinstance(error, MismatchError | UnknownTopicError)):
+                raise
+            _logger.info("starting the backup over: %s", error.message)
+            self._last_error = error.message
+            return None
+
+    async def _attempt(self) -> Backup | None:
+        client = self._client
+        request = TakeRestorePointRequest(
+            topic_ids=[each.topic_id for each in await self.select()],
+            groups=["*"],
+            exclude_groups=[f"{STATE_PREFIX}*", f"{DRILL_PREFIX}*"],
+            queue_state_bytes=QUEUE_STATE_BYTES,
+        )
+        point = await tiers.take_point(client, request)
+        # A transaction in the point may also have written to a topic that was created meanwhile.
+        topics = {each.name: each for each in await self.select()}
+        if not covers(point, topics.values()) or len(topics) != len(point.topics):
+            return None
+        content = await self._describe(point, topics, await self._upload(point))
+        backup = Backup(
+            self._archive, point.cluster_id + "/", stored.new_name(point.time_ms, client.rng), content
+        )
+
+        async def check(partition: TopicPartition) -> None:
+            pieces = await backup.pieces(partition)
+            content.size_bytes += sum(each.size_bytes for each in pieces)
+
+        await in_parallel(check, backup.partitions)
+        return Backup(self._archive, point.cluster_id + "/", backup.info.name, content)
+
+    async def _upload(self, point: RestorePoint) -> dict[TopicPartition, TierRecord]:
+        """Return the first pointer that is seen to reach the point, for each partition that has records."""
+        ends = {
+            each: at.end_offset for each, at in partitions_of(point) if at.log_start_offset < at.end_offset
+        }
+        ids, total = {each.topic: each.topic_id for each in point.topics}, len(ends)
+        pointers: dict[TopicPartition, TierRecord] = {}
+        self._waiting = ends
+        while ends:
+            self._progress(len(pointers), total)
+            await tiers.upload_now(self._client, ends)
+            await self._client.clock.sleep(_POLL_S)
+            for topic in (await tiers.describe_tier(self._client, sorted({it.topic for it in ends}))).topics:
+                if topic.topic_id != ids.get(topic.name):
+                    raise UnknownTopicError(f"topic {topic.name} was deleted during the backup")
+                for pointer in topic.pointers:
+                    each = TopicPartition(topic.name, pointer.partition)
+                    if each in ends and pointer.end_offset >= ends[each]:
+                        if not pointer.manifest:
+                            raise MismatchError(f"the records of {each} were deleted during the backup")
+                        pointers[each] = pointer
+                        del ends[each]
+        self._progress(total, total)
+        return pointers
+
+    async def _describe(
+        self,
+        point: RestorePoint,
+        topics: Mapping[str, SourceTopic],
+        pointers: Mapping[TopicPartition, TierRecord],
+    ) -> StoredBackup:
+        admin = admin_of(self._client)
+        backup = StoredBackup(
+            version=stored.VERSION,
+            point=point,
+            acls=map(acl_to_record, await admin.list_acls()),
+            quotas=map(quota_to_record, await admin.list_quotas()),
+            users=await admin.list_users(),
+        )
+        for each in point.topics:
+            topic = topics[each.topic]
+            backup.topics.add(
+                origin_id=topic.origin_id,
+                generation=topic.generation,
+                settings={**topic.settings, "tier": "on"},
+                pointers=[
+                    pointers.get(TopicPartition(topic.name, at), TierRecord())
+                    for at in range(len(each.partitions))
+                ],
+            )
+        if self._mirrors:
+            backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")
+        if point.hidden_groups:
+            backup.warnings.append(
+                f"the backup leaves out {point.hidden_groups} groups that ACLs hid from it"
+            )
+        if large := [it.group for it in point.groups if it.HasField("queue") and not it.is_queue_whole]:
+            backup.warnings.append(f"the queues {listed(large)} were too large, and may repeat finished jobs")
+        return backup
+
+    def _selects(self, topic: str) -> bool:
+        is_local = topic.startswith((STATE_PREFIX, DRILL_PREFIX))
+        is_wanted = any(map(partial(fnmatchcase, topic), self._patterns or ["*"]))
+        return is_wanted and not is_local and not any(map(partial(fnmatchcase, topic), self._exclude))
+
+
+async def _forget_expired(client: Client, archive: Archive, newest: BackupInfo) -> None:
+    """Remove the backups whose objects the brokers may have deleted. A failure is only logged."""
+    try:
+        tier = await tiers.describe_tier(client)
+        before_ms = min(tier.time_ms - tier.store.delete_delay_ms, newest.time_ms)
+        await archive.forget(newest.cluster_id, before_ms=before_ms)
+    except StreamkeepError as error:
+        _logger.warning("could not remove the expired backups: %s", error.message)

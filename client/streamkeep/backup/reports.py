@@ -1,0 +1,69 @@
+"""What the backup functions return, raise and report while they run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from streamkeep_common.errors import StreamkeepError
+
+Progress = Callable[[int, int], None]
+"""Called with the work done so far and its total: partitions while creating a backup, and otherwise bytes."""
+
+
+def no_progress(_done: int, _total: int) -> None:
+    """Discard a progress report."""
+
+
+class BackupError(StreamkeepError):
+    """Raised when a backup cannot be created, found, read or restored. The message says why."""
+
+    advice = "`streamctl backup list` shows the backups, and `streamctl backup verify` checks one."
+
+
+class UnreadableObjectError(BackupError):
+    """Raised for an object that is missing or damaged, as opposed to a bucket that does not answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupInfo:
+    """One backup. If its own object is damaged, `problem` says so, and only its name and time are known."""
+
+    name: str
+    time_ms: int
+    """When its restore point was taken, in ms since 1970-01-01 UTC."""
+    cluster_id: str = ""
+    topics: list[str] = field(default_factory=list)
+    groups: list[str] = field(default_factory=list)
+    """The consumer groups and work queues."""
+    size_bytes: int = 0
+    warnings: list[str] = field(default_factory=list)
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """The result of reading a whole backup. It can be restored if there are no `problems`."""
+
+    backup: BackupInfo
+    objects: int
+    problems: list[str]
+
+
+@dataclass(slots=True)
+class RestoreReport:
+    """What a restore has done or, in a dry run, would do."""
+
+    backup: BackupInfo
+    topics: list[str] = field(default_factory=list)
+    """The topics that are restored, under their new names."""
+    unchanged_topics: list[str] = field(default_factory=list)
+    """The topics that an earlier run has restored from this backup."""
+    groups: list[str] = field(default_factory=list)
+    acls: int = 0
+    quotas: int = 0
+    users: list[str] = field(default_factory=list)
+    """The users that must be created again, since a backup has no passwords."""
+    missing: list[str] = field(default_factory=list)
+    """The objects that this run has left out because of `skip_missing`, with their offsets."""
+    warnings: list[str] = field(default_factory=list)

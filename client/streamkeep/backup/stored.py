@@ -1,0 +1,106 @@
+"""The name and the bytes of a backup's own object. It performs no I/O, and trusts nothing it reads."""
+
+from __future__ import annotations
+
+import random
+import re
+from datetime import UTC, datetime
+from hashlib import sha256
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from streamkeep.backup.reports import BackupInfo
+from streamkeep_common.errors import InvalidTopicNameError
+from streamkeep_common.limits import ID_BYTES, MIB
+from streamkeep_common.seams.bucket import is_object_name
+from streamkeep_common.tier.names import BACKUPS_FOLDER, parse_manifest_name
+from streamkeep_common.topics import check_topic_name
+from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
+from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
+
+VERSION: Final = 1
+SUFFIX: Final = ".backup"
+MAX_BYTES: Final = 256 * MIB
+MAX_PARTITIONS: Final = 100_000
+
+_MAGIC: Final = b"SKBACKUP"
+_BODY: Final = len(_MAGIC) + sha256().digest_size
+_TIME: Final = "%Y-%m-%dT%H:%M:%SZ"
+_NAME: Final = re.compile(r"([0-9T:-]{19}Z)-[0-9a-f]{16}")
+
+
+def new_name(time_ms: int, rng: random.Random) -> str:
+    return f"{datetime.fromtimestamp(time_ms // 1_000, UTC).strftime(_TIME)}-{rng.randbytes(8).hex()}"
+
+
+def key_of(name: str) -> str:
+    """Return the name of a backup's object in the cluster's folder."""
+    return f"{BACKUPS_FOLDER}/{name}{SUFFIX}"
+
+
+def time_in(name: str) -> int | None:
+    """Return the whole second in a backup's name, in ms, or None if this is not a backup's name."""
+    try:
+        match = _NAME.fullmatch(name)
+        return None if match is None else round(datetime.fromisoformat(match[1]).timestamp()) * 1_000
+    except ValueError:
+        return None
+
+
+def encode(backup: StoredBackup) -> bytes:
+    body = backup.SerializeToString(deterministic=True)
+    return _MAGIC + sha256(body).digest() + body
+
+
+def decode(data: bytes) -> StoredBackup:
+    """Parse and check a backup. Raises ValueError."""
+    if len(data) > MAX_BYTES or data[:_BODY] != _MAGIC + sha256(data[_BODY:]).digest():
+        raise ValueError("its checksum is wrong")
+    try:
+        backup = StoredBackup.FromString(data[_BODY:])
+    except DecodeError:
+        raise ValueError("it cannot be parsed") from None
+    if backup.version != VERSION:
+        raise ValueError(f"it has format {backup.version}, and this release reads format {VERSION}")
+    points = backup.point.topics
+    if not _is_part(backup.point.cluster_id) or not 0 <= backup.point.time_ms < 2**47:
+        raise ValueError("its cluster id or its time is invalid")
+    if not len(points) == len(backup.topics) == len({each.topic for each in points}):
+        raise ValueError("its lists of topics disagree")
+    if sum(len(each.partitions) for each in points) > MAX_PARTITIONS:
+        raise ValueError(f"it has more than {MAX_PARTITIONS} partitions")
+    for point, topic in zip(points, backup.topics, strict=True):
+        _check_topic(point, topic)
+    return backup
+
+
+def info_of(name: str, backup: StoredBackup) -> BackupInfo:
+    point = backup.point
+    topics, groups = [each.topic for each in point.topics], [each.group for each in point.groups]
+    return BackupInfo(
+        name, point.time_ms, point.cluster_id, topics, groups, backup.size_bytes, list(backup.warnings)
+    )
+
+
+def _check_topic(point: TopicPoint, topic: BackupTopic) -> None:
+    try:
+        check_topic_name(point.topic)
+    except InvalidTopicNameError as error:
+        raise ValueError(error.message) from None
+    has_ids = len(point.topic_id) == len(topic.origin_id) == ID_BYTES
+    if not has_ids or not 0 < len(point.partitions) == len(topic.pointers):
+        raise ValueError(f"the ids or the partitions of topic {point.topic} are invalid")
+    for each, pointer in zip(point.partitions, topic.pointers, strict=True):
+        is_ordered = 0 <= each.log_start_offset <= each.end_offset < 2**62
+        is_named = (
+            parse_manifest_name(pointer.manifest)
+            if pointer.manifest
+            else each.log_start_offset == each.end_offset
+        )
+        if not (is_ordered and is_named and 0 <= each.stable_offset <= each.end_offset):
+            raise ValueError(f"the offsets or the manifests of topic {point.topic} are invalid")
+
+
+def _is_part(name: str) -> bool:
+    return "/" not in name and is_object_name(name)

@@ -1,0 +1,197 @@
+"""Backups of a busy cluster under faults, and a restore of one of them that is killed and run again.
+
+Transaction n writes n to both partitions of `log`, to the compacted `table` and to `scratch`, and commits n
+as the offset of the group `g`. Then it deletes the older records of `scratch`, as Streams does with a
+repartition topic. Another producer keeps transactions open and aborts them.
+"""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import count
+
+from streamkeep import Consumer, Producer
+from streamkeep.backup import BackupError, create_backup, restore_backup, verify_backup
+from streamkeep.errors import StreamkeepError
+from streamkeep_common.tasks import cancel_and_wait
+from tests.sim.backups.world import few_partitions, started
+from tests.sim.bucket import BucketFaults
+from tests.sim.seed_run import Result, run_story
+from tests.sim.violation import require
+
+EXACT = "a backup restores its point exactly"
+COMPLETES = "a backup completes while records are being deleted"
+RESUMES = "applications resume in a restored cluster"
+REQUIRED = ("restore killed", "backup killed", "broker killed")
+FAULTS = BucketFaults(failure=0.05, lost_response=0.05, late=0.03, slow=0.03, late_s=1.0)
+KEYS = 3
+TOPICS = ("log", "scratch", "table")
+
+
+@dataclass
+class Ledger:
+    offsets: dict = field(default_factory=dict)
+    """The offsets in `log` of each transaction whose commit was attempted."""
+    acknowledged: list = field(default_factory=list)
+
+
+async def write(world, ledger):
+    numbers, client = count(1), world.east.client
+    while True:
+        with suppress(StreamkeepError):
+            async with (
+                Producer(client, transactional_id="w") as producer,
+                Consumer(client, group="g") as group,
+            ):
+                await group.assign({("log", 0): "latest"})
+                while True:
+                    await commit(world, ledger, producer, group, next(numbers))
+        await world.sleep(0.2)
+
+
+async def commit(world, ledger, producer, group, number):
+    value = b"%d" % number
+    async with producer.transaction() as transaction:
+        sent = [await transaction.send("log", value, partition=each) for each in (0, 1)]
+        await transaction.send("table", value, key=b"%d" % (number % KEYS))
+        scratch = await (await transaction.send("scratch", value))
+        transaction.commit_offsets(group, {("log", 0): number})
+        ledger.offsets[number] = [(await each).offset for each in sent]
+    ledger.acknowledged.append(number)
+    with suppress(TimeoutError):  # A backup's lease holds the deletion back.
+        async with asyncio.timeout(0.2):
+            await world.east.admin.delete_records({("scratch", 0): scratch.offset})
+    await world.sleep(0.05)
+
+
+async def abort(world, rng):
+    while True:
+        with suppress(StreamkeepError):
+            async with Producer(world.east.client, transactional_id="a") as producer:
+                transaction = await producer.begin_transaction()
+                await (await transaction.send("log", b"-1", partition=rng.randrange(2)))
+                await (await transaction.send("table", b"-1", key=b"0"))
+                await world.sleep(rng.uniform(0.3, 1))
+                await transaction.abort()
+        await world.sleep(0.05)
+
+
+async def run_killed(world, region, work, after_s, event):
+    """Run `work(client)` on a machine of its own, and kill it after `after_s`."""
+    machine = world.simulation.machine(f"operator-{len(world.simulation.processes)}")
+    task = machine.spawn(work(region.cluster.client(machine)))
+    await asyncio.wait([task], timeout=after_s)
+    if task.done():
+        task.result()
+    else:
+        world.simulation.note(event)
+    machine.kill()
+
+
+async def restart_a_broker(world, region, rng):
+    await world.sleep(rng.uniform(0, 0.6))
+    number = rng.choice(list(region.cluster.brokers))
+    world.simulation.note("broker killed")
+    region.cluster.brokers[number].kill()
+    await region.cluster.start_broker(number)
+
+
+async def back_up(world, ledger, rng):
+    """Return a backup, and the last transaction that was acknowledged before it began."""
+    await world.sleep(rng.uniform(0.3, 1))
+    before, trouble = max(ledger.acknowledged, default=0), rng.randrange(3)
+    if trouble == 1:
+
+        def create(client):
+            return create_backup(client, world.bucket.open, wait_s=5)
+
+        await run_killed(world, world.east, create, rng.uniform(0, 0.3), "backup killed")
+    restarting = asyncio.create_task(
+        restart_a_broker(world, world.east, rng) if trouble == 2 else world.sleep(0)
+    )
+    try:
+        return await world.back_up(wait_s=40), before
+    except BackupError as error:
+        require(False, COMPLETES, str(error))
+    finally:
+        await restarting
+
+
+async def check_records(world, ledger, before):
+    west = world.west
+    ends = [
+        {
+            each: at.offset
+            for each, at in (await west.admin.list_offsets(partitions, isolation=it))
+            .values_or_raise()
+            .items()
+        }
+        for partitions in [dict.fromkeys([("log", 0), ("log", 1), ("table", 0)], "latest")]
+        for it in ("read_committed", "read_uncommitted")
+    ]
+    require(ends[0] == ends[1], EXACT, f"transactions are open: {ends}")
+    log = await west.records("log")
+    numbers = [int(each.value) for each in log[0]]
+    last = max(numbers, default=0)
+    require(
+        last >= before and -1 not in numbers, EXACT, f"{numbers} lack {before}, or have an aborted record"
+    )
+    require(
+        {each for each in ledger.acknowledged if each <= last} <= set(numbers), EXACT, f"gaps in {numbers}"
+    )
+    for at, records in enumerate(log):
+        found, wanted = (
+            [(int(it.value), it.offset) for it in records],
+            [(it, ledger.offsets[it][at]) for it in numbers],
+        )
+        require(found == wanted, EXACT, f"log-{at} has {found} instead of {wanted}")
+    table = {int(each.key): int(each.value) for each in (await west.records("table"))[0]}
+    require(table == {each % KEYS: each for each in numbers}, EXACT, f"the table is {table} after {last}")
+    if last:
+        scratch = [int(each.value) for each in (await west.records("scratch"))[0]]
+        require(scratch[-1:] == [last], EXACT, f"scratch has {scratch} after {last}")
+        require(await west.offset("log") == last, EXACT, f"the group is not at {last}")
+
+
+async def check_resumption(world, ledger):
+    for topic in TOPICS:
+        old, new = [await each.admin.describe_topic(topic) for each in (world.east, world.west)]
+        require(new.mirror.origin_id == old.topic_id, RESUMES, f"{topic} has lost its origin id")
+    await world.west.commit("log", b"new")
+    record = (await world.west.records("log"))[0][-1]
+    is_new = record.offset > max(each[0] for each in ledger.offsets.values())
+    require(record.value == b"new" and is_new, RESUMES, f"a new record has the used offset {record.offset}")
+
+
+async def story(simulation):
+    rng, ledger = simulation.rng("story"), Ledger()
+    async with started(simulation, brokers=rng.choice([1, 1, 3])) as world:
+        await world.create_topic("log")
+        await world.create_topic("scratch", 1)
+        await world.create_topic("table", 1, cleanup_policy="compact")
+        world.bucket.faults = FAULTS
+        writers = [asyncio.create_task(each) for each in (write(world, ledger), abort(world, rng))]
+        try:
+            backups = [await back_up(world, ledger, rng) for _ in range(2)]
+            await world.sleep(0.5)
+        finally:
+            await cancel_and_wait(*writers)
+        for backup, _ in backups:
+            problems = (await verify_backup(world.archive(), backup.name)).problems
+            require(not problems, EXACT, str(problems))
+        backup, before = rng.choice(backups)
+
+        def restore(client):
+            return restore_backup(client, world.archive(client=client), backup.name)
+
+        for _ in range(2):
+            await run_killed(world, world.west, restore, rng.uniform(0, 0.8), "restore killed")
+        await asyncio.gather(restore(world.west.client), restart_a_broker(world, world.west, rng))
+        await check_records(world, ledger, before)
+        await check_resumption(world, ledger)
+    return Result.of(simulation)
+
+
+def run_seed(seed, *, keep_trace=False):
+    """Raises SeedFailedError."""
+    return run_story(seed, story, shortened=few_partitions(), keep_trace=keep_trace)

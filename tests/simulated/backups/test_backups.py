@@ -1,0 +1,123 @@
+"""A backup restores whole, an unreadable object is named, and a restore overwrites nothing.
+
+make sim WORLD=backups SEEDS=300 FROM=0
+"""
+
+import pytest
+
+from streamkeep import QueueConsumer
+from streamkeep.backup import BackupError, copy_backup, verify_backup
+from streamkeep_common.image.access import Acl, Quota
+from tests.sim.backups.story import run_seed
+from tests.sim.backups.world import with_a_bucket
+from tests.sim.bucket import SimBucket
+from tests.sim.seeds import seeds
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_every_backup_restores_its_point_exactly(seed):
+    run_seed(seed)
+
+
+async def three_objects(world):
+    """Back up a, b and c in one object each, and return the backups and the objects' names."""
+    await world.create_topic("t", 1)
+    backups = []
+    for value in (b"a", b"b", b"c"):
+        await world.east.write("t", [value])
+        backups.append(await world.back_up())
+    return backups, sorted(name for name in world.bucket.objects if name.endswith(".log"))
+
+
+@with_a_bucket
+async def test_a_restore_brings_back_queues_and_access_rules_but_no_passwords_and_only_reads(world):
+    east, west = world.east, world.west
+    await world.create_topic("jobs", 1)
+    await east.write("jobs", [b"done", b"waiting", b"also done"])
+    async with QueueConsumer(east.client, "jobs", queue="q") as queue:
+        for job in [(await queue.take(1))[0] for _ in range(3)]:
+            await (job.release() if job.value == b"waiting" else job.ack())
+    await east.admin.create_user("ann", "a long enough password")
+    await east.admin.set_quota(quota := Quota(principal="User:ann", requests_per_s=100))
+    await east.admin.add_acls([acl := Acl("User:ann", "read", "topic", "jobs")])
+    with pytest.raises(BackupError, match="no topic matches other"):
+        await world.back_up(topics=["other"])
+    await east.admin.create_topic("local", partitions=1)
+    with pytest.raises(BackupError, match=r"tier=off: .*local"):
+        await world.back_up()
+    await world.back_up(topics=["jobs"])
+    before = dict(world.bucket.objects)
+    planned = await world.restore(dry_run=True)
+    assert await west.values("jobs") is None
+    assert await world.restore() == planned
+    assert (planned.topics, planned.groups, planned.users) == (["jobs"], ["q"], ["ann"])
+    assert (await west.admin.list_acls(), await west.admin.list_quotas()) == ([acl], [quota])
+    async with QueueConsumer(west.client, "jobs", queue="q") as queue:
+        assert [each.value for each in await queue.take(3)] == [b"waiting"]
+    assert (await world.restore()).unchanged_topics == ["jobs"]
+    assert world.bucket.objects == before
+    await east.admin.delete_topic("jobs")
+    await world.restore(east, topics=["jobs"])
+    async with QueueConsumer(east.client, "jobs", queue="q") as queue:
+        assert [each.value for each in await queue.take(3)] == [b"waiting"]
+
+
+@with_a_bucket
+async def test_a_restore_undoes_a_deletion_and_never_overwrites_a_topic(world):
+    east = world.east
+    (first, second, _), _ = await three_objects(world)
+    with pytest.raises(BackupError, match="never overwrites a topic, and the cluster has t"):
+        await world.restore(east)
+    await world.restore(east, topics=["t"], rename_to="then", at_ms=second.time_ms - 1)
+    await world.restore(east, topics=["t"], rename_to="later", name=first.name, latest=True)
+    with pytest.raises(BackupError, match="no backup as old as that"):
+        await world.restore(east, at_ms=first.time_ms - 1)
+    await east.admin.delete_topic("t")
+    await world.restore(east, topics=["t"])
+    found = [(await east.values(each))[0] for each in ("then", "later", "t")]
+    assert found == [[b"a"], [b"a", b"b", b"c"], [b"a", b"b", b"c"]]
+    await east.write("t", [b"d"])
+    await world.back_up(topics=["t"])
+    await world.restore()
+    assert await world.west.values("t") == [[b"a", b"b", b"c", b"d"]]
+
+
+@with_a_bucket
+async def test_a_missing_or_damaged_object_is_named_and_skipped_only_on_request(world):
+    _, (_, second, third) = await three_objects(world)
+    copy = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    await copy_backup(world.archive(), world.archive(copy))
+    del world.bucket.objects[second]
+    world.bucket.flip_bit(third, 110)
+    missing, damaged = (await verify_backup(world.archive())).problems
+    assert "offsets 1 to 1 of t-0" in missing and f"{second} is missing" in missing and third in damaged
+    with pytest.raises(BackupError, match=second):
+        await world.restore()
+    assert await world.west.state("t") == "mirror"
+    assert (await world.restore(skip_missing=True)).missing == [missing, damaged]
+    assert await world.west.values("t") == [[b"a"]]
+    await world.restore(bucket=copy, topics=["t"], rename_to="whole")
+    assert await world.west.values("whole") == [[b"a", b"b", b"c"]]
+
+
+@with_a_bucket
+async def test_a_damaged_backup_is_listed_and_never_replaced_by_an_older_one(world):
+    backups, _ = await three_objects(world)
+    world.bucket.flip_bit(next(each for each in world.bucket.objects if backups[-1].name in each), 50)
+    assert [each.name for each in await world.archive().list_backups() if each.problem] == [backups[-1].name]
+    with pytest.raises(BackupError, match="checksum is wrong"):
+        await world.restore()
+
+
+@with_a_bucket
+async def test_a_backup_that_cannot_finish_says_why_and_lets_records_be_deleted_again(world):
+    await world.create_topic("t", 1)
+    await world.east.write("t", [b"a", b"b"])
+    world.bucket.is_down = True
+    with pytest.raises(BackupError, match="t-0 had not been uploaded"):
+        await world.back_up(wait_s=3)
+    (await world.east.admin.delete_records({("t", 0): 1})).values_or_raise()
+    world.bucket.is_down = False
+    await world.back_up()
+    await world.restore()
+    assert await world.west.values("t") == [[b"b"]]
