@@ -61,7 +61,7 @@ _name_option = click.option("--name", metavar="BACKUP", help="This backup instea
 
 @click.group(cls=NounGroup)
 def backup() -> None:
-    """Back up tiered topics with their groups and queues, and restore them."""
+    """Back up topics, groups and queues, and restore them."""
 
 
 @backup.command()

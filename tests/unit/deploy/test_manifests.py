@@ -221,6 +221,8 @@ def test_cert_manager_issues_the_secrets_that_production_mounts() -> None:
         for pod in pods(rendered("connect") + rendered("console") + rendered("mirror") + rendered("registry"))
         for each in pod["volumes"]
     ]
+    (backup,) = of_kind(rendered("backup"), "CronJob")
+    volumes += backup["spec"]["jobTemplate"]["spec"]["template"]["spec"]["volumes"]
     mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each} - {
         "connect-secrets",
         "mirror-source",
