@@ -169,6 +169,14 @@ def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | N
 @click.option("--as", "rename_to", metavar="NAME", help="Give the one --topic this name.")
 @click.option("--latest", is_flag=True, help="Add what was uploaded later, even parts of transactions.")
 @click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
+@click.option(
+    "--skip",
+    type=click.IntRange(0, 2**32),
+    default=10_000_000,
+    show_default=True,
+    metavar="OFFSETS",
+    help="Leave this many offsets unused, so that new records do not reuse those of lost ones.",
+)
 @_bucket_options
 @dry_run_option
 @yes_option
