@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from streamkeep_common.limits import GIB, KIB, MAX_MESSAGE_BYTES, MAX_SHARDS, MIB
+from streamkeep_common.seams.buckets.configuration import check_credentials, parse_options
 from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
 from streamkeep_common.settings.listeners import (
@@ -24,6 +25,7 @@ from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import (
     Address,
     AddressList,
+    CheckedText,
     Choice,
     DirectoryList,
     Integer,
@@ -127,14 +129,14 @@ BROKER_SETTINGS = SettingsTable(
         ),
         (
             "tier_options",
-            Text(4_096),
+            CheckedText("name=value pairs, separated by commas", parse_options),
             "",
             "Options for tiered storage's bucket, such as `endpoint=https://host:9000,region=eu-west-1`. "
             "They must not contain credentials.",
         ),
         (
             "tier_credentials",
-            Text(4_096),
+            CheckedText("`environment`, `machine` or a path", check_credentials),
             "environment",
             "Where the keys for the bucket come from: `environment`, the path of a file with the same "
             "variables, or `machine` for the cloud machine's own identity.",

@@ -10,7 +10,7 @@ from typing import Any
 
 from streamkeep_common.errors import InvalidSettingError, UnknownSettingError
 from streamkeep_common.limits import MAX_SETTING_TEXT
-from streamkeep_common.settings.types import Secret, SettingType
+from streamkeep_common.settings.types import CheckedText, Secret, SettingType
 
 _IN_SECTION = re.compile(r"([a-z]+)\.([a-z][a-z0-9]{0,30})\.([a-z_]+)")
 """Matches a name such as `listeners.external.listen`: the kind of section, its name, and the setting."""
@@ -61,7 +61,7 @@ class Setting:
             ) from None
 
     def _shown(self, text: str) -> str:
-        if self.is_secret:
+        if self.is_secret or isinstance(self.type, CheckedText):
             return "the given value"
         return f"'{text}'" if len(text) <= 80 else f"'{text[:80]}...'"
 

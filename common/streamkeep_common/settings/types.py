@@ -6,7 +6,7 @@ A type's ValueError says only which values are allowed. The settings table adds 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
@@ -162,6 +162,21 @@ class Text:
     def parse(self, text: str) -> str:
         if len(text) > self.max_characters or not text.isprintable():
             raise ValueError(f"expected {self.description}")
+        return text
+
+    def format(self, value: str) -> str:
+        return value
+
+
+@dataclass(frozen=True, slots=True)
+class CheckedText:
+    """A setting type for text that passes `check`. A refused value may be a secret, and is not shown."""
+
+    description: str
+    check: Callable[[str], object]
+
+    def parse(self, text: str) -> str:
+        self.check(text)
         return text
 
     def format(self, value: str) -> str:
