@@ -119,7 +119,9 @@ class Site:
 
 
 def new_cluster(folder):
-    return Cluster(folder, brokers=3, coordinator_flags={"default-tier": "on"})
+    """The brokers get the commands' options, and so the loopback endpoint."""
+    flags = {"tier-options": os.environ["STREAMKEEP_TIER_OPTIONS"]}
+    return Cluster(folder, brokers=3, coordinator_flags={"default-tier": "on"}, broker_flags=flags)
 
 
 async def before_the_loss(site, size):

@@ -1,6 +1,5 @@
 """A failover and a failback between two clusters whose records are only in the bucket."""
 
-
 from streamkeep.errors import StreamkeepError
 from streamkeep.mirror.operations.failback import failback
 from tests.sim.backups.world import few_partitions, started

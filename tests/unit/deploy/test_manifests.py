@@ -226,6 +226,7 @@ def test_cert_manager_issues_the_secrets_that_production_mounts() -> None:
     mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each} - {
         "connect-secrets",
         "mirror-source",
+        "tier-keys",
     }
     assert mounted == {each["spec"]["secretName"] for each in certificates if not each["spec"].get("isCA")}
 

@@ -33,7 +33,8 @@ spec:
             - {name: STREAMKEEP_CERTIFICATE_FILE, value: /tls/tls.crt}
             - {name: STREAMKEEP_KEY_FILE, value: /tls/tls.key}
             - {name: STREAMKEEP_SERVER_NAME, value: streamkeep}
-            envFrom: [{secretRef: {name: backup-bucket}}]
+            - {name: STREAMKEEP_TIER_CREDENTIALS, value: /etc/streamkeep-tier/keys}
+            envFrom: [{configMapRef: {name: backup, optional: true}}]
             securityContext:
               readOnlyRootFilesystem: true
               allowPrivilegeEscalation: false
@@ -41,6 +42,9 @@ spec:
             resources:
               requests: {cpu: 100m, memory: 128Mi}
               limits: {memory: 1Gi}
-            volumeMounts: [{name: tls, mountPath: /tls, readOnly: true}]
+            volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: tier-keys, mountPath: /etc/streamkeep-tier, readOnly: true}
           volumes:
           - {name: tls, secret: {secretName: backup-tls, defaultMode: 0440}}
+          - {name: tier-keys, secret: {secretName: tier-keys, defaultMode: 0440}}

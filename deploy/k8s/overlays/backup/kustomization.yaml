@@ -1,6 +1,6 @@
-# Production with an hourly backup. deploy/README.md lists the secret and the ACLs that the job needs.
+# Production with tiered storage and an hourly backup. deploy/README.md lists the secret and the ACLs that the job needs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: streamkeep
-resources: [../production]
+resources: [../tier]
 components: [../../components/backup]
