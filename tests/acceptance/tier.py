@@ -204,9 +204,8 @@ class Trial:
             assert isinstance(outcome, CorruptLogError), f"the reader got {type(outcome).__name__}"
             assert fault.name in str(outcome), outcome
         await self.tiered.until(TOPIC, lambda each: each.state == "unreadable", 10)
-        assert all(
-            each.identical and not each.seen_wrong for each in await self.admin.verify_replicas([TOPIC])
-        )
+        compared = await self.admin.verify_replicas([TOPIC])
+        assert all(each.identical and not each.seen_wrong for each in compared), compared
         [after] = await self.admin.describe_topics([TOPIC])
         assert [(each.leader_epoch, len(each.isr)) for each in after.partitions] == [
             (each.leader_epoch, 3) for each in before.partitions
@@ -217,6 +216,10 @@ class Trial:
             assert self.tiered.s3.secret_key not in server.log_path.read_text(), (
                 f"{server.name} logged the key"
             )
+
+
+def _complaints(log):
+    return [line for line in log.read_text().splitlines() if '"level": "info"' not in line]
 
 
 async def run(folder, values, outage_s):
@@ -233,7 +236,7 @@ async def run(folder, values, outage_s):
             trial.check_logs()
         except BaseException:
             for broker in tiered.cluster.brokers.values():
-                print(f"--- {broker.name}", *broker.log_path.read_text().splitlines()[-15:], sep="\n")
+                print(f"--- {broker.name}", *_complaints(broker.log_path)[-15:], sep="\n")
             raise
 
 

@@ -49,6 +49,7 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         partition=log.partition,
         size_bytes=log.size_bytes,
         log_start_offset=log.start_offset,
+        local_start_offset=log.log_start_offset if log.log_start_offset > log.start_offset else 0,
         high_watermark=log.high_watermark,
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,

@@ -146,7 +146,9 @@ class Comparison:
         key = topic.topic_id, partition.partition
         in_sync = partition.isr or partition.replicas  # if the ISR is empty, compare all replicas
         present = [held[key] for broker, held in self._held.items() if key in held and broker in in_sync]
-        from_offset = max((each.log_start_offset for each in present), default=0)
+        from_offset = max(
+            (max(each.log_start_offset, each.local_start_offset) for each in present), default=0
+        )
         to_offset = max(from_offset, min((each.high_watermark for each in present), default=0))
         asked = HashReplica(
             topic_id=topic.topic_id,

@@ -1273,6 +1273,7 @@ class LogDirReplica(_message.Message):
     COMPACTED_END_FIELD_NUMBER: _builtins.int
     LAST_STABLE_OFFSET_FIELD_NUMBER: _builtins.int
     MARKERS_END_FIELD_NUMBER: _builtins.int
+    LOCAL_START_OFFSET_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -1295,6 +1296,8 @@ class LogDirReplica(_message.Message):
     """First offset that read-committed readers may not see yet; absent = the high watermark."""
     markers_end: _builtins.int
     """The offset after the last transaction marker; 0 = none. Below it, the log has fewer records than offsets."""
+    local_start_offset: _builtins.int
+    """The first offset on this replica's disk, if earlier records are only in the bucket; otherwise 0."""
     def __init__(
         self,
         *,
@@ -1309,10 +1312,11 @@ class LogDirReplica(_message.Message):
         compacted_end: _builtins.int = ...,
         last_stable_offset: _builtins.int | None = ...,
         markers_end: _builtins.int = ...,
+        local_start_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "last_stable_offset", b"last_stable_offset"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "compacted_end", b"compacted_end", "flushed_end_offset", b"flushed_end_offset", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "markers_end", b"markers_end", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "compacted_end", b"compacted_end", "flushed_end_offset", b"flushed_end_offset", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "markers_end", b"markers_end", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_stable_offset: _TypeAlias = _typing.Literal["last_stable_offset"]  # noqa: Y015
     _WhichOneofArgType__last_stable_offset: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset"]  # noqa: Y015

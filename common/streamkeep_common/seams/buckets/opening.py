@@ -48,7 +48,9 @@ def open_bucket(
     try:
         from streamkeep_common.seams.buckets.object_store import ObjectStoreBucket
     except ModuleNotFoundError as error:
-        raise ValueError(f"{url} needs {error.name}: pip install 'streamkeep[tier]'") from None
+        raise ValueError(
+            f"{url} needs the extra 'tier' ({error.name} not found): pip install obstore"
+        ) from None
     return ObjectStoreBucket(url, configuration, workers)
 
 
