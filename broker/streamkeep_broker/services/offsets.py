@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from streamkeep_broker.log.lookup import FoundOffset
-from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.replication.leadership_check import LeadershipCheck
 from streamkeep_broker.replication.leading.deletions import PendingDeletion
 from streamkeep_broker.replication.leading.leadership import Leadership
@@ -142,7 +141,7 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
         emptied_end = log.compacted.dropped_end if partition.mirror is None else log.compacted.compacted_end
         may_end_empty = end_offset <= max(log.transactions.markers_end, emptied_end)
         if isolation == ISOLATION_UNSPECIFIED and may_end_empty:
-            end_offset = await _before_trailing_markers(log, end_offset)
+            end_offset = await _before_trailing_markers(partition, end_offset)
         return FoundOffset(end_offset, -1, _epoch_before(partition, end_offset))
     if item.position == EPOCH_END:
         epoch, end_offset = await partition.epoch_end(item.epoch)
@@ -179,19 +178,22 @@ def _epoch_before(partition: Partition, offset: int) -> int:
     return last.leader_epoch if last is not None and last.offset == offset - 1 else epoch
 
 
-async def _before_trailing_markers(log: PartitionLog, end_offset: int) -> int:
+async def _before_trailing_markers(partition: Partition, end_offset: int) -> int:
     """Return the end offset of the last batch that has records, ignoring the transaction markers after it.
 
     Consumers of release 0.1.0 notice that they have reached an end offset only when they deliver a record. If
     the end offset came after a marker, they would wait forever.
     """
+    log = partition.log
     while end_offset > log.log_start_offset:
         last = await log.read(end_offset - 1, max_bytes=1, end_offset=log.log_end_offset)
         if not last.data or (header := unpack_header(last.data)).record_count:
             break
         end_offset = header.base_offset
         await asyncio.sleep(0)
-    return max(end_offset, log.log_start_offset)
+    if partition.tier is not None and log.start_offset < end_offset <= log.log_start_offset:
+        end_offset = await partition.tier.end_of_records(end_offset)
+    return max(end_offset, log.start_offset)
 
 
 def _readable(partition: Partition, found: FoundOffset | None) -> FoundOffset | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,6 +24,7 @@ from streamkeep_common.errors import (
     StreamkeepError,
 )
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.records.frame import FrameHeader, unpack_header
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.sealing import DamagedObjectError
@@ -91,6 +93,7 @@ class PartitionTier:
         self.read_problem = ""
         self.wake_manager = on_wanted
         self._damaged_offset = -1
+        self._records_end: dict[tuple[int, int], int] = {}
         self._logs = logs
         self._leading: Leading | None = None
 
@@ -232,6 +235,28 @@ class PartitionTier:
         if local.epoch or not self._only_uploaded():
             return local
         return epoch_end(await self.remote.wait_for(self.remote.manifest), self.log, leader_epoch)
+
+    async def end_of_records(self, end_offset: int) -> int:
+        """Return the end of the last uploaded batch below `end_offset` that has records, or the start.
+
+        The answer is kept, because monitors ask an idle partition again and again.
+        """
+        question = self.replica.leader_epoch, end_offset
+        if question not in self._records_end:
+            while end_offset > self._only_uploaded().start:
+                read = partial(self._header_before, end_offset)
+                if (header := await self.remote.wait_for(read)) is None or header.record_count:
+                    break
+                end_offset = header.base_offset
+                await asyncio.sleep(0)
+            self._records_end = {question: end_offset}
+        return self._records_end[question]
+
+    def _header_before(self, offset: int, wake: Wake) -> FrameHeader | None:
+        if offset <= self.pointer.start_offset:  # it was deleted during the wait
+            return None
+        piece, _ = self.remote.read(offset - 1, max_bytes=1, end_offset=MAX_OFFSET, wake=wake)
+        return unpack_header(piece.data)
 
     async def find_timestamp(self, timestamp_ms: int, *, committed: bool) -> FoundOffset | None:
         """Like `PartitionLog.find_timestamp`, for the whole partition."""

@@ -28,6 +28,8 @@ SWEEP_S = 6 * 3600.0
 FIRST_SWEEP_S = 600.0
 """A new leader sweeps within this time, so that frequent elections do not prevent it."""
 
+LATE_REQUEST_MS = 600_000
+"""How long after a topic's deletion an upload may still arrive. Its folder is watched until then."""
 CLOCK_SKEW_MS = 60_000
 """How much the clocks of two coordinators may differ before a manifest looks like a clone's."""
 
@@ -113,5 +115,5 @@ class Sweeper:
         self.shared_folders.pop(folder, None)
         for key in keys:
             await self.store.delete(key)
-        if not keys:  # otherwise the next listing shows whether something arrived late
+        if not keys and self.retention_clock.now_ms() - deleted_at_ms >= LATE_REQUEST_MS:
             await self.commits.send(AlterTiersRequest(url=image.tier_store.url, emptied_folders=[folder]))

@@ -209,6 +209,15 @@ async def a_consumers_epoch_is_checked_in_the_bucket(world):
     await channel.close()
 
 
+async def the_end_of_the_records_is_found_behind_uploaded_markers(world):
+    await world.create(T)
+    async with world.producer(transactional_id="a") as producer, producer.transaction() as transaction:
+        await world.send(transaction, T, 5)
+    await world.until(lambda: world.log(world.leader(T), T).log_start_offset == 6, "the marker is released")
+    for _ in range(2):
+        assert (await world.admin.list_offsets({FIRST: "latest"}, skip_markers=True))[FIRST].offset == 5
+
+
 async def damage_is_named_and_blames_no_replica(world):
     await offloaded(world)
     world.judge.expects_damage = True
@@ -379,6 +388,7 @@ SCENES = (
     deletions_need_no_bucket_and_leave_it_later,
     uploads_resume_after_deletions_while_they_were_off,
     a_consumers_epoch_is_checked_in_the_bucket,
+    the_end_of_the_records_is_found_behind_uploaded_markers,
     damage_is_named_and_blames_no_replica,
     nothing_is_deleted_beside_a_clone,
     a_forced_recovery_adopts_the_newest_manifest,

@@ -8,7 +8,7 @@ from unittest.mock import patch
 from streamkeep import Admin, Consumer, Producer
 from streamkeep.errors import OffsetOutOfRangeError
 from streamkeep_broker.replication.reports import ReplicaReports
-from streamkeep_broker.tier import uploading
+from streamkeep_broker.tier import sweeper, uploading
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import ENABLE_TIER
 from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest
@@ -40,6 +40,7 @@ def shortened():
     with small_internal_topics(), ExitStack() as stack:
         stack.enter_context(patch.object(uploading, "OBJECT_BYTES", 2_500))
         stack.enter_context(patch.object(uploading, "BLOCK_BYTES", 900))
+        stack.enter_context(patch.object(sweeper, "LATE_REQUEST_MS", 35_000))
         yield
 
 
