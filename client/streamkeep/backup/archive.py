@@ -35,6 +35,8 @@ from streamkeep_proto.v1.tier_pb2 import TierManifest
 AT_ONCE: Final = 4
 """How many objects are in memory at a time. Each takes up to three times its size of 64 MiB."""
 
+_FIRST_RETRY: Final = RetryPolicy(first_wait_ms=100, max_wait_ms=1_000, budget_ms=5_000)
+
 T = TypeVar("T")
 
 
@@ -63,14 +65,14 @@ class Archive:
     async def __aexit__(self, *_: object) -> None:
         await self.bucket.close()
 
-    async def request(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Make one request to the bucket, with retries."""
+    async def request(self, call: Callable[[], Awaitable[T]], *, is_first: bool = False) -> T:
+        """Make one request to the bucket, with retries. The first gives up sooner: the URL may be wrong."""
         try:
             return await call_with_retries(
                 call,
                 clock=self._clock,
                 rng=self._rng,
-                policy=self._policy,
+                policy=_FIRST_RETRY if is_first else self._policy,
                 retriable=lambda error: isinstance(error, BucketUnavailableError),
             )
         except (ObjectMissingError, ObjectDamagedError) as error:
@@ -104,7 +106,7 @@ class Archive:
                 await self.request(partial(self.bucket.delete, each.folder + stored.key_of(each.name)))
 
     async def _listing(self) -> list[_Listed]:
-        folders = await self.request(self.bucket.list_folders)
+        folders = await self.request(self.bucket.list_folders, is_first=True)
         if BACKUPS_FOLDER in folders and (found := await self._listing_of("")):
             return found
         return [it for each in filter(is_object_name, folders) for it in await self._listing_of(each + "/")]
@@ -218,6 +220,22 @@ class Backup:
                 break
             name = by_token.pop(name.parent, None)
         return pieces + later_pieces(partition, folder, newest_first[::-1], point)
+
+    async def absences(self, partition: TopicPartition, pieces: list[Piece]) -> list[str]:
+        """Return a message for each piece whose object is missing or has the wrong size."""
+        if not pieces:
+            return []
+        archive, found = self._archive, []
+        listing = await archive.request(
+            partial(archive.bucket.list_objects, self._folder + self._folder_of(partition))
+        )
+        sizes = {each.name: each.size for each in listing}
+        for piece in (each for each in pieces if sizes.get(self._folder + each.name) != each.size_bytes):
+            try:
+                await self.read(piece)  # The listing may lag.
+            except UnreadableObjectError as error:
+                found.append(error.message)
+        return found
 
     async def read(self, piece: Piece) -> Content:
         """Read and verify an object. Raises UnreadableObjectError, which names its offsets."""

@@ -166,6 +166,11 @@ class _Creation:
 
         async def check(partition: TopicPartition) -> None:
             pieces = await backup.pieces(partition)
+            for absence in await backup.absences(partition, pieces):
+                raise BackupError(
+                    f"no backup was made, because {absence}",
+                    advice="Put the object back from a copy, delete these records, or --exclude the topic.",
+                )
             content.size_bytes += sum(each.size_bytes for each in pieces)
 
         await in_parallel(check, backup.partitions)

@@ -119,6 +119,10 @@ class _Restore:
             found[each] = await self._backup.pieces(self._source(each), may_lack_manifest=skip_missing)
             if latest:
                 found[each] = await self._backup.with_later_pieces(self._source(each), found[each])
+            for absence in await self._backup.absences(self._source(each), found[each]):
+                if not skip_missing:
+                    raise BackupError(absence, advice="Put the object back, or add --skip-missing.")
+                self._report.warnings.append(absence)
 
         counts = {each.topic: len(each.partitions) for each in self._backup.stored.point.topics}
         names = self._report.topics

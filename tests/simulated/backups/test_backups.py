@@ -91,11 +91,21 @@ async def test_a_missing_or_damaged_object_is_named_and_skipped_only_on_request(
     world.bucket.flip_bit(third, 110)
     missing, damaged = (await verify_backup(world.archive())).problems
     assert "offsets 1 to 1 of t-0" in missing and f"{second} is missing" in missing and third in damaged
-    with pytest.raises(BackupError, match=second):
+    for refused in (world.back_up, world.restore):
+        with pytest.raises(BackupError, match=second):
+            await refused()
+    assert await world.west.values("t") is None
+    world.bucket.objects[second] = copy.objects[second]
+    with pytest.raises(BackupError, match=third):
         await world.restore()
     assert await world.west.state("t") == "mirror"
-    assert (await world.restore(skip_missing=True)).missing == [missing, damaged]
-    assert await world.west.values("t") == [[b"a"]]
+    assert (await world.restore(skip_missing=True)).missing == [damaged]
+    del world.bucket.objects[second]
+    assert (await world.restore(topics=["t"], rename_to="gaps", skip_missing=True)).missing == [
+        missing,
+        damaged,
+    ]
+    assert [await world.west.values(each) for each in ("t", "gaps")] == [[[b"a", b"b"]], [[b"a"]]]
     await world.restore(bucket=copy, topics=["t"], rename_to="whole")
     assert await world.west.values("whole") == [[b"a", b"b", b"c"]]
 
