@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth registry-differential installation pinned-seeds
+	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -26,6 +26,9 @@ backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all 
 
 growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
 	$(BIN)/python -m tests.acceptance.growth $(or $(SEED),1)
+
+upgrade: setup ## A rolling upgrade from the last release under small writes, a rollback, and a raised level (COORDINATORS)
+	$(BIN)/python -m tests.acceptance.upgrade.rolling $(COORDINATORS)
 
 history: setup ## Linearizability of the quorum under kills, pauses and cut links (MINUTES, SEED)
 	$(BIN)/python -m tests.acceptance.quorum.history $(or $(MINUTES),5) $(or $(SEED),1)

@@ -10,17 +10,22 @@ RELEASE = "fb04c7dc"
 PACKAGES = ("protos", "common", "client", "coordinator", "broker")
 
 
+def unpack_release(work):
+    """Take RELEASE from this repository's history, and return the variables that make Python import it."""
+    source = work / f"source-{RELEASE}"
+    source.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.run(
+        ["git", "archive", RELEASE, *PACKAGES], cwd=ROOT, stdout=subprocess.PIPE, check=False
+    )
+    if archive.returncode:
+        raise SystemExit(f"this clone lacks commit {RELEASE}: fetch it, or run a benchmark with PEERS=none")
+    subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
+    return {"PYTHONPATH": os.pathsep.join(str(source / each) for each in PACKAGES)}
+
+
 class Release(Streamkeep):
-    """Three nodes of RELEASE, taken from this repository's history. `variables` select its SDK too."""
+    """Three nodes of RELEASE. `variables` select its SDK too."""
 
     def __init__(self, work):
-        source = work / f"source-{RELEASE}"
-        source.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.run(
-            ["git", "archive", RELEASE, *PACKAGES], cwd=ROOT, stdout=subprocess.PIPE, check=False
-        )
-        if archive.returncode:
-            raise SystemExit(f"this clone lacks commit {RELEASE}: fetch it, or run with PEERS=none")
-        subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-        self.variables = {"PYTHONPATH": os.pathsep.join(str(source / each) for each in PACKAGES)}
+        self.variables = unpack_release(work)
         super().__init__(work / "release", 3, environment=self.variables)

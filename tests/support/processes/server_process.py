@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -29,6 +30,8 @@ class ServerProcess:
         self.name = name
         self.folder = folder
         self.flags = dict(flags)
+        self.variables: Mapping[str, str] = {}
+        """What the next start adds to the environment."""
         self.address = reserve_address()
         self.ready: dict[str, Any] = {}
         self._program = program
@@ -49,7 +52,13 @@ class ServerProcess:
         arguments = [item for name, value in flags.items() for item in (f"--{name}", value)]
         with self.log_path.open("ab") as log:
             self._process = await asyncio.create_subprocess_exec(
-                sys.executable, *self._program, *arguments, stdout=subprocess.PIPE, stderr=log, cwd=ROOT
+                sys.executable,
+                *self._program,
+                *arguments,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                cwd=ROOT,
+                env={**os.environ, **self.variables},
             )
         assert self._process.stdout is not None
         try:
