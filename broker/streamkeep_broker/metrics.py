@@ -82,7 +82,7 @@ class BrokerMetrics:
         )
 
     def watch_logs(self, logs: LogManager) -> None:
-        """Export the numbers of remembered producers and of orphaned logs, and the journals' work."""
+        """Export the numbers of producers, orphaned logs and damaged logs, and the journals' work."""
         gauge = self._metrics.gauge
         gauge("producer_ids", "Remembered producers, counted once for each partition").set_function(
             logs.producer_limit.count
@@ -92,6 +92,9 @@ class BrokerMetrics:
         ).set_function(lambda: logs.producer_limit.evicted)
         gauge("orphaned_logs", "Logs that are kept although the cluster no longer knows them").set_function(
             lambda: sum(len(each.orphaned) for each in logs.open_directories)
+        )
+        gauge("damaged_logs", "Logs that take no records because of known damage").set_function(
+            lambda: sum(bool(log.defects) for log in logs)
         )
         self._watch_journals(logs)
 

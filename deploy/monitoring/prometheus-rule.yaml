@@ -113,6 +113,11 @@ spec:
       expr: streamkeep_orphaned_logs > 0
       labels: {severity: warning}
       annotations: {summary: "{{ $labels.instance }} keeps logs that the recovered cluster does not know"}
+    - alert: StreamkeepDamagedLogs
+      expr: streamkeep_damaged_logs > 0
+      for: 1m
+      labels: {severity: critical}
+      annotations: {summary: "{{ $labels.instance }} has damaged logs, which take no records"}
     - alert: StreamkeepDiskFailed
       expr: streamkeep_log_dir_state{state="offline"} == 1
       labels: {severity: critical}

@@ -56,4 +56,5 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         compacted_end=log.compacted.compacted_end,
         last_stable_offset=log.last_stable_offset,
         markers_end=log.transactions.markers_end,
+        damage=str(log.defects[0]) if log.defects else "",
     )

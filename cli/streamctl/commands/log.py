@@ -58,11 +58,11 @@ def dump(invocation: Invocation, /, *, file: Path, records: bool) -> None:
 
 
 def _items(file: Path) -> Iterator[StoredBatch | Finding]:
-    from streamkeep_broker.log.directories.verify import read_segment
+    from streamkeep_broker.log.directories.verify import inspect_segment
     from streamkeep_common.seams.real.disk import RealDisk
 
     try:
-        yield from read_segment(RealDisk(), file.absolute())
+        yield from inspect_segment(RealDisk(), file.absolute())
     except ValueError as error:
         raise click.UsageError(str(error)) from error
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep.admin.tier_status import TierStatus
 
-ORPHANS_NAMED = 10
+LOGS_NAMED = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,15 +143,27 @@ def _of_brokers(found: ClusterState) -> Iterator[Problem]:
                 state = LogDirState.Name(each.state).lower().replace("_", "-")
                 reason = f": {each.reason}" if each.reason else ""
                 yield Problem("log-dir", f"{number}:{each.path}", f"{state}{reason}")
+            if damaged := [replica for replica in each.replicas if replica.damage]:
+                yield Problem("log-dir", f"{number}:{each.path}", _damage_problem(damaged))
             if each.orphaned_logs:
                 yield Lasting("log-dir", f"{number}:{each.path}", _orphans_problem(each.orphaned_logs))
+
+
+def _listed(partitions: Sequence[str]) -> str:
+    return ", ".join(partitions[:LOGS_NAMED]) + (", ..." if len(partitions) > LOGS_NAMED else "")
+
+
+def _damage_problem(damaged: Sequence[LogDirReplica]) -> str:
+    ordered = sorted(damaged, key=lambda each: (each.topic.startswith("__"), each.topic, each.partition))
+    listed = _listed([f"{each.topic}:{each.partition}" for each in ordered])
+    return f"{counted(len(ordered), 'damaged log')} cannot take records ({listed}): {ordered[0].damage}"
 
 
 def _orphans_problem(names: Sequence[str]) -> str:
     partitions = sorted(
         {name.rsplit(".", 3)[0] for name in names}, key=lambda each: (each.startswith("__"), each)
     )
-    listed = ", ".join(partitions[:ORPHANS_NAMED]) + (", ..." if len(partitions) > ORPHANS_NAMED else "")
+    listed = _listed(partitions)
     return (
         f"{counted(len(names), 'orphaned log')} may hold records that the cluster has lost in a recovery "
         f"({listed}): copy them with `streamctl log restore`, then remove *.orphaned"

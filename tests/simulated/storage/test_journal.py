@@ -7,12 +7,16 @@ from unittest.mock import patch
 
 import pytest
 
+from streamctl.reports.health import ClusterState, problems
 from streamkeep import Admin, Producer
 from streamkeep_broker.log.directories.salvage import Salvage
 from streamkeep_broker.log.directories.verify import verify_path
+from streamkeep_broker.services.log_dirs import LogDirsService
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.image.features import JOURNAL_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import cluster as first_records
+from streamkeep_proto.v1.broker_pb2 import DescribeLogDirsRequest
+from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 from tests.sim.journal import crashes
 from tests.sim.journal.damage import (
     JOURNAL,
@@ -221,6 +225,30 @@ async def test_the_offline_tools_see_the_records_in_the_journal_and_its_damage(s
     assert any("journal is damaged" in each.problem for each in verify_path(host.disk, ONE))
     with pytest.raises(ValueError, match="journal is damaged"):
         Salvage(host.disk, log.path)
+
+
+@pytest.mark.parametrize("loss", [each for each in LOSSES if each != "the segment is removed"])
+def test_a_loss_is_reported_for_a_single_segment_and_to_the_health_check(loss):
+    async def story(sim):
+        host, _, log = await journaled(sim)
+        cut_power(host, log)
+        LOSSES[loss](host, log)
+        assert any("may be missing" in each.problem for each in verify_path(host.disk, log.segments[0].path))
+
+        service = LogDirsService(logs=await host.start())
+        described = await service.describe(DescribeLogDirsRequest(), None)
+        (problem,) = problems(ClusterState(DescribeQuorumResponse(), [], [], {1: described.dirs}))
+        assert problem.problem.startswith(f"1 damaged log cannot take records ({log.topic}:0): {log.path}")
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_the_tools_read_the_journal_of_a_directory_that_has_lost_its_identity(sim):
+    host, _, log = await journaled(sim)
+    cut_power(host, log)
+    host.disk.remove_file(ONE / "identity")
+    assert len(list(Salvage(host.disk, log.path).committed())) == RECORDS
 
 
 def test_journals_begin_when_the_feature_level_is_raised_and_outlast_a_power_cut_of_all_brokers():

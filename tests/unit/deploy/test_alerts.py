@@ -38,6 +38,7 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepBrokerOverloaded": {f"streamkeep_overloaded{{{LABELS}}}": "1"},
     "StreamkeepEventLoopLate": {f"streamkeep_event_loop_lag_seconds_sum{{{LABELS}}}": "half of the time"},
     "StreamkeepDiskFull": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="read_only"}}': "1"},
+    "StreamkeepDamagedLogs": {f"streamkeep_damaged_logs{{{LABELS}}}": "1"},
     "StreamkeepOrphanedLogs": {f"streamkeep_orphaned_logs{{{LABELS}}}": "1"},
     "StreamkeepDiskFailed": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="offline"}}': "1"},
     "StreamkeepDiskStalled": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="stalled"}}': "1"},

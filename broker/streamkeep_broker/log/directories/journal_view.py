@@ -83,9 +83,9 @@ class JournalView:
     def _read(self, directory: Path) -> dict[Key, list[Item]]:
         try:
             identity = read_identity(self._disk, directory)
-            has_journal = identity is not None and identity.has_journal
         except DirectoryRefusedError:
-            has_journal = self._disk.exists(directory / JOURNAL_NAME)
+            identity = None
+        has_journal = identity.has_journal if identity else self._disk.exists(directory / JOURNAL_NAME)
         if not has_journal or is_marked_clean(self._disk, directory):
             return {}
         seen: list[str] = []

@@ -74,6 +74,22 @@ def read_segment(
         file.close()
 
 
+def inspect_segment(
+    disk: Disk, path: Path, journals: JournalView | None = None
+) -> Iterator[StoredBatch | Finding]:
+    """Like `read_segment`, but a log's last segment ends with a Finding if records may be missing there."""
+    journals = journals or JournalView(disk)
+    end_offset = offset_of(path.name, LOG_SUFFIX)
+    for item in read_segment(disk, path, journals):
+        if isinstance(item, StoredBatch):
+            end_offset = item.batch.base_offset + item.batch.last_offset_delta + 1
+        yield item
+    if problem := journals.problem(path.parent):
+        names = disk.list_directory(path.parent)
+        if path.name == max(name for name in names if offset_of(name, LOG_SUFFIX) is not None):
+            yield Finding(path, disk.file_size(path), end_offset, problem)
+
+
 def verify_path(disk: Disk, path: Path, journals: JournalView | None = None) -> Iterator[Finding]:
     """Yield the problems in a segment, a partition directory or any directory above it.
 
@@ -83,7 +99,7 @@ def verify_path(disk: Disk, path: Path, journals: JournalView | None = None) -> 
     try:
         names = disk.list_directory(path)
     except NotADirectoryError:
-        for item in read_segment(disk, path, journals):
+        for item in inspect_segment(disk, path, journals):
             if isinstance(item, Finding):
                 yield item
         return
