@@ -53,6 +53,8 @@ from streamkeep_common.records import CODEC_MASK
 from streamkeep_proto.v1 import errors_pb2
 
 MAX_RETRIES_AWAITED: Final = 10_000
+MAX_PIPELINED_BEHIND: Final = 4
+"""An idempotent producer has at most five batches of a partition in flight."""
 
 _RECORD_ERRORS: Final = (MissingKeyError, InvalidTimestampError)
 _STORAGE_ERROR_SINCE: Final = 4
@@ -81,43 +83,45 @@ class AwaitedRetries:
     # state may have expired. It therefore cannot notice that a producer's first batch is missing.
 
     def __init__(self) -> None:
-        self._batches: dict[tuple[str, int, int], tuple[int, int]] = {}
+        self._batches: dict[tuple[str, int, int], tuple[int, int, int]] = {}
+        """The epoch and sequence number of each failed batch, and how many batches have followed it."""
 
-    def arrived(self, topic: str, index: int, header: BatchHeader) -> bool:
-        """Record a batch's arrival. Returns False if its producer must first resend an earlier batch."""
+    def arrived(self, topic: str, index: int, header: BatchHeader) -> int:
+        """Record a batch's arrival, and return its place behind a batch that awaits a retry, or else 0."""
         key = topic, index, header.producer_id
         if key not in self._batches:
-            return True
-        epoch, sequence = self._batches[key]
+            return 0
+        epoch, sequence, behind = self._batches[key]
         if header.producer_epoch == epoch and header.base_sequence > sequence:
-            return False
+            self._batches[key] = epoch, sequence, behind + 1
+            return behind + 1
         del self._batches[key]
-        return True
+        return 0
 
     def forget(self, topic: str, index: int, header: BatchHeader) -> None:
         """Stop tracking the producer's failed batch for this partition.
 
-        Call this once the partition knows the producer, because its sequence check then keeps batches in
-        order.
+        Call this once the partition has accepted a later batch, which shows that it has the failed one.
         """
         del self._batches[topic, index, header.producer_id]
 
     def refused(self, topic: str, index: int, header: BatchHeader) -> None:
         if header.producer_id != NO_PRODUCER_ID and len(self._batches) < MAX_RETRIES_AWAITED:
             key = topic, index, header.producer_id
-            self._batches.setdefault(key, (header.producer_epoch, header.base_sequence))
+            self._batches.setdefault(key, (header.producer_epoch, header.base_sequence, 0))
 
 
 class _PendingBatch(PendingAppend):
     """A produced batch that is waiting to be appended and replicated. Its outcome goes into `response`."""
 
-    __slots__ = ("_owner", "has_append_time", "response")
+    __slots__ = ("_owner", "has_append_time", "is_behind_retry", "response")
 
     def __init__(self, owner: Produce, response: PartitionProduceResponse) -> None:
         super().__init__()
         self._owner = owner
         self.response = response
         self.has_append_time = False
+        self.is_behind_retry = False
 
     def done(self) -> None:
         response = self.response
@@ -125,6 +129,11 @@ class _PendingBatch(PendingAppend):
             response.base_offset, response.log_start_offset = self.base_offset, self.log_start_offset
             if self.has_append_time:
                 response.log_append_time_ms = self.append_time_ms
+        elif self.is_behind_retry and isinstance(self.error, OutOfOrderSequenceError):
+            # librdkafka answers a sequence error by renumbering the unacknowledged batches of all partitions
+            # under a new epoch, which duplicates those that are stored. This code makes it merely retry.
+            response.error_code = ErrorCode.NOT_ENOUGH_REPLICAS
+            response.error_message = "an earlier batch was refused temporarily, and must be retried first"
         else:
             response.error_code = self._owner.error_code(self.error)
             response.error_message = self.error.message
@@ -309,7 +318,8 @@ class Produce:
     def _convert_and_store(
         self, topic: str, index: int, header: BatchHeader, records: bytes, pending: _PendingBatch
     ) -> Generator[None, None, None]:
-        is_next = self._retries.arrived(topic, index, header)
+        behind = self._retries.arrived(topic, index, header)
+        pending.is_behind_retry = 0 < behind <= MAX_PIPELINED_BEHIND
         partition = self._admit(topic, index, header)
         stored_header = header
         if header.attributes & TRANSACTIONAL:
@@ -318,13 +328,11 @@ class Produce:
         produced = yield from convert_produced(stored_header, records, now_ms=self._broker.clock.now_ms())
         if header.attributes & TRANSACTIONAL:
             produced = _as_transactional(produced, header.producer_epoch, partition)
-        if not is_next:
-            if header.producer_id not in partition.log.producers.by_id:
-                raise OutOfOrderSequenceError(
-                    f"producer {header.producer_id} must retry an earlier batch first"
-                )
-            self._retries.forget(topic, index, header)
+        if behind and header.producer_id not in partition.log.producers.by_id:
+            raise OutOfOrderSequenceError(f"producer {header.producer_id} must retry an earlier batch first")
         self._store(partition, produced, records, pending)
+        if behind and pending.base_offset >= 0:
+            self._retries.forget(topic, index, header)
 
     def _admit(self, topic: str, index: int, header: BatchHeader) -> Partition:
         """Run the cheap checks that can reject a batch before it is converted, and return its partition."""

@@ -3,6 +3,7 @@
 import asyncio
 from functools import wraps
 from inspect import signature
+from unittest.mock import patch
 
 import pytest
 
@@ -13,8 +14,9 @@ from streamkeep_broker.kafka.data_path.readers import READER_LIFETIME_REQUESTS
 from streamkeep_broker.kafka.wire import log_offsets, producers
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, READ_COMMITTED
+from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services.budget import MIN_WINDOW
-from streamkeep_common.errors import StorageFailedError
+from streamkeep_common.errors import NotLeaderError, StorageFailedError
 from streamkeep_common.limits import MIB
 from streamkeep_common.records import Codec
 from tests.support.kafka.batches import (
@@ -229,8 +231,22 @@ async def test_a_new_producers_batches_do_not_overtake_one_that_was_refused_temp
     await world.admin.create_topic("new", partitions=1)
     await world.sleep(1)
 
-    assert (await produce(client, "new", batches[1])).error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert (await produce(client, "new", batches[1])).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
     assert [(await produce(client, "new", each)).base_offset for each in batches] == [0, 1]
+
+
+@simulated()
+async def test_batches_in_flight_behind_a_temporary_refusal_get_no_sequence_error(world, client):
+    """librdkafka would start a new epoch, and so store its other unacknowledged batches twice."""
+    batches = [kafka_batch([b"v"], producer=(9, 0, sequence)) for sequence in range(7)]
+    assert (await produce(client, "t", batches[0])).base_offset == 0
+    with patch.object(Partition, "check_leads", side_effect=NotLeaderError("not yet")):
+        assert (await produce(client, "t", batches[1])).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    *in_flight, beyond = [(await produce(client, "t", each)).error_code for each in batches[2:]]
+    assert in_flight == [ErrorCode.NOT_ENOUGH_REPLICAS] * 4
+    assert beyond == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER  # The producer has given the refused batch up.
+    assert [(await produce(client, "t", each)).base_offset for each in batches[1:]] == [1, 2, 3, 4, 5, 6]
 
 
 @simulated()
