@@ -69,6 +69,7 @@ class Trial:
             {
                 "bootstrap.servers": servers,
                 "group.id": "trial",
+                "enable.auto.commit": False,
                 "auto.offset.reset": "error",
                 "check.crcs": True,
             }
@@ -101,7 +102,7 @@ class Trial:
                 await leader.kill()
                 await sending
                 await self.cluster.start(leader)
-                await self.admin.wait_until_in_sync(TOPIC, timeout_ms=120_000)
+                await self.admin.wait_until_in_sync(timeout_ms=120_000)
         assert during, "no leader was killed during an upload"
         await self.tiered.uploaded(TOPIC)
         limit = LOCAL_BYTES // PARTITIONS + 2 * MIB
@@ -139,7 +140,7 @@ class Trial:
         for broker in self.cluster.brokers.values():
             assert (status := await broker.stop()) == 0, f"{broker.name} exited with status {status}"
             await self.cluster.start(broker)
-            await self.admin.wait_until_in_sync(TOPIC, timeout_ms=120_000)
+            await self.admin.wait_until_in_sync(timeout_ms=120_000)
 
     async def outage(self, values, seconds):
         await self.restart_brokers()
@@ -153,8 +154,7 @@ class Trial:
                     await asyncio.gather(self.send(producer, values[: 2 * CHUNK_ROWS]), asyncio.sleep(1))
             assert not reading.done(), f"the reader did not wait: {reading.exception() or 'it ended'}"
             assert await asyncio.wait_for(self.read(0, start=end), READ_TIMEOUT_S) == self.sent[0][end:]
-            states = {each.state for each in (await self.admin.describe_tier()).partitions}
-            assert "ok" not in states, f"during the outage, the partitions were {states}"
+            states = {each.state for each in await self.tiered.until(TOPIC, lambda it: it.state != "ok", 60)}
         finally:
             await asyncio.to_thread(self.tiered.s3.__enter__)
         assert (await asyncio.wait_for(reading, READ_TIMEOUT_S))[:end] == self.sent[0][:end]
