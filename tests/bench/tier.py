@@ -41,11 +41,15 @@ async def produce(tiered, topic, mib, mib_per_s=None):
     """Return MiB/s and the p99 in seconds. With a rate, latency counts from when a chunk was due."""
     numbers, latencies, began = iter(range(mib)), [], time.perf_counter()
 
+    turn = asyncio.Lock()
+
     async def send(producer):
         for number in numbers:
             due = began + number / mib_per_s if mib_per_s else time.perf_counter()
             await asyncio.sleep(due - time.perf_counter())
-            await (await producer.send_many(topic, CHUNK, partition=number % PARTITIONS))
+            async with turn:  # `send_many` yields between batches, so concurrent calls would interleave.
+                deliveries = await producer.send_many(topic, CHUNK, partition=number % PARTITIONS)
+            await deliveries
             latencies.append(time.perf_counter() - due)
 
     async with Producer(tiered.bootstrap, compression="none") as producer:

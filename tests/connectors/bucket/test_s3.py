@@ -1,5 +1,6 @@
 """The bucket's contract on a real MinIO. These tests fail, and are not skipped, if it is not installed."""
 
+import asyncio
 import secrets
 
 import pytest
@@ -48,6 +49,12 @@ async def test_an_absent_bucket_is_unavailable_and_never_empty(opened):
 async def test_a_stopped_server_is_unavailable(opened):
     bucket = opened("s3://archive/prod", f"http://127.0.0.1:{reserve_port()}")
     await every_request_fails(bucket, BucketUnavailableError, "Connection refused")
+
+
+async def test_a_repeated_failure_has_the_same_message(opened):
+    bucket = opened("s3://archive/prod", f"http://127.0.0.1:{reserve_port()}")
+    errors = await asyncio.gather(*(bucket.get("a") for _ in range(3)), return_exceptions=True)
+    assert len(set(map(str, errors))) == 1
 
 
 @pytest.mark.parametrize("key", ["access_key_id", "secret_access_key"])

@@ -48,6 +48,8 @@ _DENIED: Final = re.compile(r"status code: 40[13]\b|ExpiredToken|InvalidToken")
 _BAD_RANGE: Final = re.compile(r"status code: 416\b|InvalidRange")
 _NETWORK_CAUSE: Final = re.compile(r'message: "([^"]+)"|\b(TimedOut)\b')
 _QUERY: Final = re.compile(r"(https?://[^\s?]*)\?\S*")
+_DURATION: Final = re.compile(r" in [\d.]+[nµm]?s\b")
+"""It would make every repetition of one failure look like a new one, which callers log."""
 _MAX_CAUSE_CHARACTERS: Final = 500
 
 
@@ -141,7 +143,7 @@ class ObjectStoreBucket:
         cause = cause_of(error)
         if "error sending request" in cause and (found := _NETWORK_CAUSE.search(str(error))):
             cause += f": {found[1] or 'timed out'}"
-        cause = _QUERY.sub(r"\1", cause)
+        cause = _DURATION.sub("", _QUERY.sub(r"\1", cause))
         for secret in sorted(self._configuration.secrets, key=len, reverse=True):
             for spelling in (secret, quote(secret, safe=""), unquote(secret)):
                 cause = cause.replace(spelling, "[hidden]")
