@@ -7,7 +7,7 @@ import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from streamkeep import Admin, Client
+from streamkeep import Admin, Client, Producer
 from streamkeep.connections import Purpose
 from streamkeep.testing import Cluster
 from streamkeep_common.methods import DESCRIBE_UPLOADS, ENABLE_TIER
@@ -25,6 +25,7 @@ CONFIGS = {
     "segment.bytes": str(6 << 20),
     "streamkeep.tier.upload.ms": "1000",
 }
+SETTINGS = {"tier": "on", "local_retention_ms": 1, "tier_upload_ms": 1_000}
 
 
 def write(address, values):
@@ -50,6 +51,15 @@ def read(address, count):
         consumer.close()
 
 
+def first_error(address):
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": address, "group.id": "g"})
+    try:
+        consumer.assign([confluent_kafka.TopicPartition("t", 0, confluent_kafka.OFFSET_BEGINNING)])
+        return consumer.poll(DEADLINE_S).error().code()
+    finally:
+        consumer.close()
+
+
 async def test_a_kafka_consumer_reads_what_has_left_the_disk(tmp_path):
     """A segment of this size is verified in a child process, and has several blocks."""
     values = [random.Random(number).randbytes(50_000) for number in range(160)]
@@ -67,3 +77,20 @@ async def test_a_kafka_consumer_reads_what_has_left_the_disk(tmp_path):
 
         await eventually(has_left_the_disk)
         assert await asyncio.to_thread(read, cluster.kafka_bootstrap, len(values)) == (77, values)
+
+
+async def test_a_kafka_consumer_gets_an_error_for_a_missing_object(tmp_path):
+    async with Cluster(kafka=True) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.enable_tier(tmp_path.as_uri())
+        await admin.create_topic("t", partitions=1, settings=SETTINGS)
+        async with Producer(cluster.bootstrap) as producer:
+            await (await producer.send("t", b"lost"))
+
+        async def has_left_the_disk():
+            assert (await admin.describe_tier(["t"])).partitions[0].local_start_offset == 1
+
+        await eventually(has_left_the_disk)
+        (uploaded,) = tmp_path.rglob("*.log")
+        uploaded.unlink()
+        error = await asyncio.to_thread(first_error, cluster.kafka_bootstrap)
+        assert error == confluent_kafka.KafkaError.INVALID_MSG

@@ -255,9 +255,8 @@ class Fetch:
                 isinstance(error, CorruptLogError)
                 and item.next_offset < reader.partition.log.log_start_offset
             ):
-                response.error_code = error_code(
-                    error, _OVERRIDES
-                )  # The bucket is at fault, not the replica.
+                # The bucket is at fault. No other replica can help, so the consumer must not retry silently.
+                response.error_code = ErrorCode.CORRUPT_MESSAGE
             elif reader.error is None:  # Otherwise the log may have been truncated during the read.
                 response.error_code = error_code(read_failure(reader.partition, error), _OVERRIDES)
         if reader.error is not None:
