@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
+from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.manager import LogManager
@@ -135,6 +136,9 @@ class PartitionTier:
         self.is_leased = is_leased(image.tier_store, now_ms)
         self.limit_log()
         self._release()
+        self._inherit_compaction()
+        if self._damaged_offset < log.start_offset:
+            self.read_problem = ""
         if is_new or log.start_offset != start_offset:
             self.replica.start_moved()
         if (leading := self.leading()) is not None:
@@ -167,6 +171,13 @@ class PartitionTier:
         segment = log.segments[segment_number(log.segments, released)]
         log.adopt_log_start(max(segment.base_offset, pointer.start_offset))
         self._logs.store_log_start(log)
+
+    def _inherit_compaction(self) -> None:
+        """Tell a log that began at its leader's local start that offsets in the bucket may lack records."""
+        log = self.log
+        compacted_end = min(self.pointer.compacted_end, log.log_start_offset)
+        if self.serves and compacted_end > log.compacted.compacted_end:
+            log.compacted = log.compacted.merged(Extent(0, 0, compacted_end))
 
     # --- deleting ---
 
@@ -205,10 +216,7 @@ class PartitionTier:
         except DamagedObjectError as error:
             self.read_problem, self._damaged_offset = error.message, offset
             raise
-        if (
-            offset <= self._damaged_offset < result[0].next_offset
-            or self._damaged_offset < self.log.start_offset
-        ):
+        if offset <= self._damaged_offset < result[0].next_offset:
             self.read_problem = ""
         return result
 

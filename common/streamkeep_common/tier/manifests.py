@@ -43,7 +43,8 @@ def covered_by(manifest: TierManifest, pointer: TierRecord) -> TierManifest:
     )
     if start == end:
         return part
-    part.compacted_end = manifest.compacted_end
+    is_cut = end < manifest.end_offset and not pointer.is_backup_only  # the offsets above are used again
+    part.compacted_end = min(manifest.compacted_end, end) if is_cut else manifest.compacted_end
     part.objects.extend(
         each for each in manifest.objects if each.end_offset > start and each.base_offset < end
     )
@@ -65,6 +66,7 @@ def pointer_to(manifest: TierManifest, generation: int) -> TierRecord:
         size_bytes=sum(entry.size_bytes for entry in manifest.objects),
         is_backup_only=manifest.is_backup_only,
         outcomes=manifest.outcomes,
+        compacted_end=min(manifest.compacted_end, manifest.end_offset),
     )
 
 

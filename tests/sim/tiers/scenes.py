@@ -4,6 +4,7 @@ Each takes a running `TiersWorld`, and raises InvariantError if its promise is b
 """
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 from streamkeep.errors import CorruptLogError, InvalidSettingError, UnavailableError
@@ -240,6 +241,40 @@ async def damage_is_named_and_blames_no_replica(world):
     assert not (await status(world)).partitions[0].read_problem
 
 
+async def deleting_the_records_of_a_missing_object_ends_the_problem(world):
+    await offloaded(world)
+    world.judge.expects_damage = True
+    del world.bucket.objects[world.keys(".log")[1]]
+    with suppress(CorruptLogError):
+        await world.read(T)
+    assert (await status(world)).partitions[0].read_problem
+    assert (await world.admin.delete_records({FIRST: 100})).succeeded
+    assert not (await status(world)).partitions[0].read_problem
+
+
+async def a_new_replica_knows_that_the_uploaded_records_were_compacted(world):
+    """Otherwise `records count` would take offsets for records, and a link would miss the compaction."""
+    await world.create(T, **COMPACTED)
+    for _ in range(6):
+        await world.write(T, 20, key=b"k")
+        await asyncio.sleep(3)
+    leader = world.leader(T)
+    await world.until(lambda: world.log(leader, T).compacted.compacted_end, "the log is compacted")
+    world.judge.ledgers[FIRST] = {
+        119: world.judge.ledgers[FIRST][119]
+    }  # only the key's last record must stay
+    await world.admin.alter_topic_settings(T, set={"cleanup_policy": "delete"})
+    await world.offload(T)
+    compacted_end, new = world.log(leader, T).compacted.compacted_end, leader % 3 + 1
+    world.cluster.brokers[new].kill()
+    world.replace_disk(new)
+    await world.cluster.start_broker(new)
+    await world.until(lambda: (log := world.log(new, T)) and log.log_start_offset == 120, "it has caught up")
+    await asyncio.sleep(2)
+    found = world.log(new, T).compacted.compacted_end
+    require(found == compacted_end, SAME, f"it is compacted up to {found}, not {compacted_end}")
+
+
 async def nothing_is_deleted_beside_a_clone(world):
     await offloaded(world)
     folder, generation = world.keys(".log")[0].rpartition("/")[0], world.pointer(T).generation
@@ -390,6 +425,8 @@ SCENES = (
     a_consumers_epoch_is_checked_in_the_bucket,
     the_end_of_the_records_is_found_behind_uploaded_markers,
     damage_is_named_and_blames_no_replica,
+    deleting_the_records_of_a_missing_object_ends_the_problem,
+    a_new_replica_knows_that_the_uploaded_records_were_compacted,
     nothing_is_deleted_beside_a_clone,
     a_forced_recovery_adopts_the_newest_manifest,
     compaction_waits_for_the_upload,
