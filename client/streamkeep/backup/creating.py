@@ -228,6 +228,8 @@ class _Creation:
             )
         if self._mirrors:
             backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")
+        if backup.acls and (hidden := await self._hidden_topics()):
+            backup.warnings.append(f"the backup leaves out {listed(hidden)}, which ACLs hid from it")
         if point.hidden_groups:
             backup.warnings.append(
                 f"the backup leaves out {point.hidden_groups} groups that ACLs hid from it"
@@ -235,6 +237,12 @@ class _Creation:
         if large := [it.group for it in point.groups if it.HasField("queue") and not it.is_queue_whole]:
             backup.warnings.append(f"the queues {listed(large)} were too large, and may repeat finished jobs")
         return backup
+
+    async def _hidden_topics(self) -> set[str]:
+        """Return the selected topics that are tiered, but that this client may not describe."""
+        tier = await tiers.describe_tier(self._client, all_topics=True)
+        tiered = {each.name for each in tier.topics if self._selects(each.name)}
+        return tiered.difference(await describe_topics(self._client, lambda each: each.name in tiered))
 
     def _selects(self, topic: str) -> bool:
         is_local = topic.startswith((STATE_PREFIX, DRILL_PREFIX))

@@ -17,12 +17,14 @@ from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePoin
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsRequest, RequestedUpload, UploadNowRequest
 
 
-async def describe_tier(client: Client, topics: Iterable[str] = ()) -> DescribeTierResponse:
-    """Return the cluster's bucket, and the pointers of these topics."""
+async def describe_tier(
+    client: Client, topics: Iterable[str] = (), *, all_topics: bool = False
+) -> DescribeTierResponse:
+    """Return the cluster's bucket, and the pointers of these topics or of all tiered ones."""
     return await client.coordinators.ask(
         Target.ACTIVE,
         methods.DESCRIBE_TIER,
-        DescribeTierRequest(names=topics),
+        DescribeTierRequest(names=topics, all_topics=all_topics),
         timeout_s=client.request_timeout_s,
         check=lambda response: raise_if_error(response.error),
     )

@@ -3,10 +3,12 @@
 make sim WORLD=backups SEEDS=300 FROM=0
 """
 
+from unittest.mock import patch
+
 import pytest
 
 from streamkeep import QueueConsumer
-from streamkeep.backup import BackupError, copy_backup, verify_backup
+from streamkeep.backup import BackupError, copy_backup, creating, verify_backup
 from streamkeep_common.image.access import Acl, Quota
 from tests.sim.backups.story import run_seed
 from tests.sim.backups.world import with_a_bucket
@@ -131,3 +133,20 @@ async def test_a_backup_that_cannot_finish_says_why_and_lets_records_be_deleted_
     await world.back_up()
     await world.restore()
     assert await world.west.values("t") == [[b"b"]]
+
+
+@with_a_bucket
+async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
+    describe_topics = creating.describe_topics
+
+    async def without_the_secret(client, wanted):
+        return await describe_topics(client, lambda each: each.name != "secret" and wanted(each))
+
+    await world.create_topic("t", 1)
+    await world.create_topic("secret", 1)
+    await world.east.admin.add_acls([Acl("User:ann", "read", "topic", "t")])
+    assert not (await world.back_up()).warnings
+    with patch.object(creating, "describe_topics", without_the_secret):
+        (warning,) = (await world.back_up()).warnings
+        assert "secret" in warning
+        assert not (await world.back_up(exclude=["secret"])).warnings
