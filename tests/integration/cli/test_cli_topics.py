@@ -33,7 +33,8 @@ def test_describe_has_the_documented_shape(streamctl: Streamctl) -> None:
     streamctl.produce("shape", b"a\nb\n", "-p", "1")
     topic = streamctl("topic", "describe", "shape", "-o", "json").json
     mirroring = ["state", "link", "peer_cluster_id", "origin_id"]
-    assert list(topic) == ["name", "id", *mirroring, "settings", "settings_set", "partitions"]
+    assert list(topic) == ["name", "id", *mirroring, "settings", "settings_set", "tier", "partitions"]
+    assert topic["tier"] == []
     assert topic["name"] == "shape" and topic["settings"]["retention_ms"] == "86400000"
     assert topic["settings_set"] == ["retention_ms"]
     assert [list(partition) for partition in topic["partitions"]] == [PARTITION_FIELDS] * 2
