@@ -84,7 +84,7 @@ class TierAdmin(ClusterAdmin):
         *,
         deep: bool = False,
         open_bucket: BucketOpener | None = None,
-        on_progress: Callable[[int, int], None] = lambda _done, _total: None,
+        on_progress: Callable[[int, int], None] | None = None,
     ) -> TierVerification:
         """Check that the bucket has every object of these topics (default: all), with the right size.
 
@@ -107,7 +107,7 @@ class TierAdmin(ClusterAdmin):
                 self._current_tier,
                 clock=self._client.clock,
                 deep=deep,
-                on_progress=on_progress,
+                on_progress=on_progress or (lambda _done, _total: None),
             )
             return await verifier.run(is_whole_cluster=not names)
         finally:
