@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from streamkeep import Acl, Admin, Consumer
+from streamkeep import Acl, Consumer
 from streamkeep.mirror import checkpoints
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.drill import drill
@@ -200,7 +200,7 @@ async def test_a_drill_compares_groups_users_and_acls_with_the_source_and_not_wi
     async def list_users(admin):
         return ["hr", "shop"] if (await admin.list_acls()) else []
 
-    with patch.object(Admin.__base__, "list_users", list_users):
+    with patch("streamkeep.admin.admin.Admin.list_users", list_users):
         report = await regions.operate(drill, replace(config, acls=True), dry_run=True)
     assert report.findings == [
         "group g does not have the restore point's offsets in t-0",
