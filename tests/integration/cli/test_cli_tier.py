@@ -26,7 +26,9 @@ async def fill(bootstrap):
 
         async def released():
             status = await admin.describe_tier()
-            assert status.partitions[0].local_start_offset == 1000
+            [partition] = status.partitions
+            # The files are deleted a little after the local log's start has passed them.
+            assert (partition.local_start_offset, partition.local_bytes) == (1000, 0)
             return Path(folder_of(status.url))
 
         return await eventually(released)
