@@ -17,8 +17,11 @@ failover: setup ## How long writes pause when a server dies, hangs or leaves (RO
 	PEER=$(PEER) $(BIN)/python -m tests.acceptance.replication.failover $(ROUNDS)
 	$(BIN)/python -m tests.bench.metadata_rate
 
-crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS)
-	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(BIN)/pytest -n 2 -q --timeout 3600 tests/integration/crash tests/simulated --ignore tests/simulated/quorum --ignore tests/simulated/replication --ignore tests/simulated/transactions/test_transactions.py tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
+# A seed of these tests cuts the power before every disk operation in turn, so they take SWEEPS instead of SEEDS.
+SWEEPING := $(addprefix tests/simulated/storage/test_,journal.py log_change_crashes.py)
+crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS, SWEEPS)
+	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(PYTEST) --timeout 3600 tests/integration/crash tests/simulated/storage $(addprefix --ignore ,$(SWEEPING)) tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
+	SEEDS=$(or $(SWEEPS),10) $(PYTEST) --timeout 3600 $(SWEEPING)
 
 backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
 	tests/connectors/servers.sh
