@@ -57,12 +57,18 @@ def dump(invocation: Invocation, /, *, file: Path, records: bool) -> None:
         raise CommandError(f"{file} has {regions}; run `streamctl log verify` for details")
 
 
+def _real(path: Path) -> Path:
+    """Follow links and `..`, because a log's journal is found by the name and parent of its directory."""
+    real = path.resolve()
+    return real if real.is_dir() or real.match(SEGMENT_PATTERN) else path.absolute()
+
+
 def _items(file: Path) -> Iterator[StoredBatch | Finding]:
     from streamkeep_broker.log.directories.verify import inspect_segment
     from streamkeep_common.seams.real.disk import RealDisk
 
     try:
-        yield from inspect_segment(RealDisk(), file.absolute())
+        yield from inspect_segment(RealDisk(), _real(file))
     except ValueError as error:
         raise click.UsageError(str(error)) from error
 
@@ -97,7 +103,7 @@ def verify(invocation: Invocation, /, *, path: Path) -> None:
     if path.is_dir() and not any(path.rglob(SEGMENT_PATTERN)):
         raise click.UsageError(f"{path} contains no segment files (20 digits followed by .log)")
     try:
-        findings = list(verify_path(RealDisk(), path.absolute()))
+        findings = list(verify_path(RealDisk(), _real(path)))
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     data = [finding._asdict() | {"path": str(finding.path)} for finding in findings]

@@ -63,6 +63,16 @@ def test_dump_shows_each_batch_with_its_position(segment: Path) -> None:
     assert "zstd, epoch 1, producer 7/0 sequence 4, appended 2013-01-01T10:00:00.500+00:00" in lines[1]
 
 
+@pytest.mark.parametrize("command", ["dump", "verify"])
+def test_a_link_to_a_segment_leads_to_what_is_known_about_its_log(segment: Path, command: str) -> None:
+    (segment.parent / "incomplete").touch()
+    link = segment.parent / "elsewhere" / segment.name
+    link.parent.mkdir()
+    link.symlink_to(segment)
+    result = CliRunner().invoke(cli, ["log", command, str(link), "-o", "json"])
+    assert result.exit_code == 1 and "may be missing" in result.stdout + result.stderr
+
+
 def test_dump_as_json_is_exact_for_any_bytes(segment: Path) -> None:
     result = CliRunner().invoke(cli, ["log", "dump", str(segment), "--records", "-o", "json"])
     batches = [json.loads(line) for line in result.stdout.splitlines()]
