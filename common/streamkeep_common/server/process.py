@@ -30,6 +30,8 @@ STOP_SLACK_S: Final = 1.0
 SUPERVISED_VARIABLE: Final = "STREAMKEEP_SUPERVISED"
 """A supervisor sets this environment variable to 1. Its child then also stops when standard input ends."""
 
+_M_ARENA_MAX: Final = -8  # from glibc's malloc.h
+
 _logger = logging.getLogger(__name__)
 
 
@@ -85,6 +87,7 @@ def run(
     expected failure is reported in one sentence on stderr, with a traceback only if `debug`.
     """
     raise_open_file_limit()  # Each connection and open segment needs a descriptor.
+    _use_one_heap()
     life = _Lifecycle(role, node_id, stop_timeout_s + STOP_SLACK_S)
     code = 1
     try:
@@ -185,6 +188,17 @@ class _Lifecycle:
     def _on_failure(self, error: Exception) -> None:
         if not self._end.done():
             self._end.set_exception(error)
+
+
+def _use_one_heap() -> None:
+    """Make all threads allocate from one heap. By default, glibc gives each thread its own.
+
+    A thread cannot reuse what is free in another's heap, so a cache that several threads fill would take
+    twice its size.
+    """
+    library = ctypes.CDLL(None)
+    if hasattr(library, "gnu_get_libc_version"):
+        library.mallopt(_M_ARENA_MAX, 1)
 
 
 def _settle_memory() -> None:
