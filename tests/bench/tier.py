@@ -29,8 +29,9 @@ LATENCY_LOAD = 0.5
 """The share of the untiered rate at which latencies are compared."""
 
 
-def settings(mib, *, tier, local_share=0.0):
-    common = {"retention_ms": -1, "segment_bytes": max(1, min(64, mib // PARTITIONS // 40)) * MIB}
+def settings(mib, *, tier, local_share=0.0, segments=8):
+    """Each partition gets about `segments` segments."""
+    common = {"retention_ms": -1, "segment_bytes": max(1, mib // PARTITIONS // segments) * MIB}
     local_bytes = max(1, round(mib * MIB * local_share / PARTITIONS))
     return common | (
         {"tier": "on", "tier_upload_ms": 2_000, "local_retention_bytes": local_bytes} if tier else {}
@@ -150,7 +151,8 @@ async def producing(folder, mib, rounds):
 async def catching_up(folder, mib, *, tier):
     """Return the seconds from the start of an emptied broker until it is in sync, and the share on disk."""
     async with tiered_cluster(folder, brokers=3) as tiered:
-        chosen, broker, share = settings(mib, tier=tier, local_share=0.05), tiered.cluster.brokers[3], 1
+        chosen = settings(mib, tier=tier, local_share=0.05, segments=40)
+        broker, share = tiered.cluster.brokers[3], 1
         await create(tiered, "t", chosen)
         await produce(tiered, "t", mib)
         if tier:
