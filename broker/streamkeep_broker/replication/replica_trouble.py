@@ -38,6 +38,8 @@ class ReplicaTrouble:
     damage: Damage = Damage.NONE
     log_end_is_needed: bool = False
     """Whether the coordinator needs this replica's log end offset to elect a leader."""
+    was_dismissed: bool = False
+    """Whether the replica has been outside the ISR and ELR, so that only an unclean election lets it lead."""
     _is_reset_allowed: bool = False
     _is_member: bool = True
     _leads_alone: bool = False
@@ -117,6 +119,7 @@ class ReplicaTrouble:
         is_outdated = self._is_reset_allowed and image.partition_epoch <= self._reported_in[1]
         self.log_end_is_needed = must_report_log_end(image, broker_id)
         self._is_member = broker_id in members
+        self.was_dismissed |= not self._is_member
         self._leads_alone = image.leader == broker_id and members == (broker_id,) and not is_outdated
         self._forget_loss()
 

@@ -273,3 +273,31 @@ def test_journals_begin_when_the_feature_level_is_raised_and_outlast_a_power_cut
 
     with patch.object(first_records, "MAX_FEATURE_LEVEL", JOURNAL_FEATURE_LEVEL - 1):
         run_simulation(1, story)
+
+
+@pytest.mark.parametrize(("longest", "down_s"), [(1, 10), (2, 10), (3, 0)])
+def test_if_all_replicas_lose_their_journals_the_longest_log_is_elected_uncleanly(longest, down_s, caplog):
+    async def story(sim):
+        cluster = WholeCluster(sim, brokers=3, broker_settings={"journal_bytes": "1MiB"})
+        await cluster.start()
+        async with cluster.client() as client, Admin(client) as admin, Producer(client) as producer:
+            await admin.create_topic("events", partitions=1)
+            await asyncio.sleep(2)
+            for _ in range(RECORDS):
+                await producer.send_and_wait("events", b"x")
+            for number, host in cluster.brokers.items():
+                (log,) = (each for each in host.machine.component.logs if each.topic == "events")
+                path, size = log.segments[0].path, log.segments[0].size
+                kept = size // RECORDS * (4 if number == longest else 2)
+                host.kill()
+                host.disk.cut_short(path, lost_bytes=size - kept)
+                host.disk.remove_file(Path(DATA, "journal"))
+            await asyncio.sleep(down_s)
+            for number in cluster.brokers:
+                await cluster.start_broker(number)
+            assert (await producer.send_and_wait("events", b"x")).offset == 4
+            await asyncio.sleep(10)
+            assert len((await admin.describe_topic("events")).partitions[0].isr) == 3
+
+    run_simulation(1, story)
+    assert caplog.text.count(f"neither in sync nor eligible: events-0 by broker {longest}") == 1

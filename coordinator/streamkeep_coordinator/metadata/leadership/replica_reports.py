@@ -4,7 +4,8 @@ A damaged replica leaves the ISR and ELR if other replicas have its data. It is 
 leader epoch, so that its old acknowledgements no longer count.
 
 The last replica in the ISR and ELR stays even if damaged, because partial data is better than none. If it has
-lost all its data, though, the replica with the longest log is elected instead.
+lost all its data or the end of its log, though, the others would copy the loss unnoticed. The replica with
+the longest log is then elected instead, which counts as an unclean election.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def _outcome(
         return outcome
     if report.damaged:
         leader_and_isr = _without(image, found, broker_id)
-        if leader_and_isr is None and not report.log_end_offset:
+        if leader_and_isr is None and (report.may_lack_end or not report.log_end_offset):
             leader_and_isr = _waiting_for_all(found, broker_id)
         outcome.may_copy_anew = leader_and_isr is not None
         if leader_and_isr is not None and found.partition not in changes:
@@ -102,7 +103,7 @@ def _without(image: ClusterImage, found: Found, broker_id: int) -> LeaderAndIsr 
 def _waiting_for_all(found: Found, broker_id: int) -> LeaderAndIsr | None:
     """Return a leaderless state in which the partition waits for all replicas to report their log ends.
 
-    This is for when the replica on `broker_id` has lost its data and was the only one in the ISR and ELR.
+    This is for when the replica on `broker_id` has lost records and was the only one in the ISR and ELR.
     Returns None, for no change, if that replica was not their only member, if the partition has no other
     replica, or if the topic allows unclean elections.
     """
