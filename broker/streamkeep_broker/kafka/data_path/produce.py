@@ -268,6 +268,7 @@ class Produce:
         except StreamkeepError as error:
             batch.pending.refuse(error)
             batch.pending.done()
+            self._retries.arrived(batch.topic, batch.partition, batch.header)
             self._await_retry(batch)
         else:
             self._run, self._run_bytes = [batch], len(batch.records)

@@ -1,12 +1,16 @@
 """Kafka's transactions, request by request, in virtual time."""
 
+from unittest.mock import patch
+
 import pytest
 
 from streamkeep_broker.kafka.wire import groups, transactions
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
 from streamkeep_broker.kafka.wire.records import READ_COMMITTED
+from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.transactions import machine
+from streamkeep_common.errors import NotLeaderError
 from tests.support.kafka.batches import fetch, rows_by_offset
 from tests.support.kafka.group_member import RawMember, commit, committed
 from tests.support.kafka.simulated import run_kafka_world
@@ -87,6 +91,24 @@ def test_a_v1_producer_keeps_its_epoch_and_sequences_beyond_the_limit_on_client_
         assert producer.session.epoch == 0 and producer.session.producer_id != first.producer_id
 
     monkeypatch.setattr(machine, "KAFKA_EPOCH_LIMIT", 3)
+    run(story)
+
+
+@PROTOCOLS
+def test_batches_behind_one_that_is_refused_again_and_again_get_no_sequence_error(protocol):
+    async def story(world):
+        producer = await RawProducer(world, protocol).start()
+        assert not await producer.write(0, b"v")
+        for _ in range(3):
+            with patch.object(Partition, "check_clients_may_write", side_effect=NotLeaderError("not yet")):
+                assert await producer.write(1, b"v") == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            assert {await producer.write(each, b"v") for each in range(2, 6)} == {
+                ErrorCode.NOT_ENOUGH_REPLICAS
+            }
+
+        assert not any([await producer.write(each, b"v") for each in range(1, 6)])
+        assert not await producer.end() and await visible(world) == [b"v"] * 6
+
     run(story)
 
 
