@@ -122,7 +122,7 @@ class Takeovers:
     def _snapshot(self, pointer: TierRecord) -> bytes:
         """Return a producer snapshot in which the transactions that cross the tier's end are open."""
         states = ProducerStates()
-        states.transactions.markers_end = pointer.end_offset  # the pointer does not say where the last one is
+        states.transactions.markers_end = pointer.markers_end
         for each in sorted(pointer.outcomes, key=lambda outcome: outcome.first_offset):
             begun = OpenTransaction(each.producer_epoch, each.first_offset, self._clock.now_ms())
             states.transactions.open[each.producer_id] = begun

@@ -31,6 +31,10 @@ from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 
+RECHECK_S = 15.0
+"""How often an object that a reader could not read is tried again, to see whether it was put back."""
+MAX_DAMAGES = 16
+
 
 class Replica(Protocol):
     """The parts of a `Partition` that tiered storage uses."""
@@ -91,9 +95,10 @@ class PartitionTier:
         self.is_settled = True
         """False after a forced recovery, until the leader has looked for a newer manifest."""
         self.is_leased = False
-        self.read_problem = ""
         self.wake_manager = on_wanted
-        self._damaged_offset = -1
+        self._damages: dict[str, int] = {}
+        """The errors that readers have met, oldest first, each with an offset that gave it."""
+        self._recheck_at_s = 0.0
         self._records_end: dict[tuple[int, int], int] = {}
         self._logs = logs
         self._leading: Leading | None = None
@@ -101,6 +106,11 @@ class PartitionTier:
     @property
     def pointer(self) -> TierRecord:
         return self.remote.pointer
+
+    @property
+    def read_problem(self) -> str:
+        """The latest error of a reader that has not been resolved, or ""."""
+        return next(reversed(self._damages), "")
 
     @property
     def is_on(self) -> bool:
@@ -136,9 +146,8 @@ class PartitionTier:
         self.is_leased = is_leased(image.tier_store, now_ms)
         self.limit_log()
         self._release()
-        self._inherit_compaction()
-        if self._damaged_offset < log.start_offset:
-            self.read_problem = ""
+        self._inherit_gaps()
+        self._forget_damage(range(log.start_offset))
         if is_new or log.start_offset != start_offset:
             self.replica.start_moved()
         if (leading := self.leading()) is not None:
@@ -172,12 +181,16 @@ class PartitionTier:
         log.adopt_log_start(max(segment.base_offset, pointer.start_offset))
         self._logs.store_log_start(log)
 
-    def _inherit_compaction(self) -> None:
-        """Tell a log that began at its leader's local start that offsets in the bucket may lack records."""
+    def _inherit_gaps(self) -> None:
+        """Tell a log that began empty at its local start that offsets in the bucket may lack records."""
         log = self.log
+        if not self.serves:
+            return
         compacted_end = min(self.pointer.compacted_end, log.log_start_offset)
-        if self.serves and compacted_end > log.compacted.compacted_end:
+        if compacted_end > log.compacted.compacted_end:
             log.compacted = log.compacted.merged(Extent(0, 0, compacted_end))
+        markers_end = min(self.pointer.markers_end, log.log_start_offset)
+        log.transactions.markers_end = max(log.transactions.markers_end, markers_end)
 
     # --- deleting ---
 
@@ -214,11 +227,30 @@ class PartitionTier:
             wake = self.replica.wake_readers
             result = self.remote.read(offset, max_bytes=max_bytes, end_offset=end_offset, wake=wake)
         except DamagedObjectError as error:
-            self.read_problem, self._damaged_offset = error.message, offset
+            self._forget_damage(range(offset, offset + 1))
+            if error.message in self._damages or len(self._damages) < MAX_DAMAGES:
+                self._damages[error.message] = offset
             raise
-        if offset <= self._damaged_offset < result[0].next_offset:
-            self.read_problem = ""
+        self._forget_damage(range(offset, result[0].next_offset))
         return result
+
+    def recheck_damage(self, now_s: float) -> None:
+        """Read again where readers have failed, so that a repair shows without waiting for another reader."""
+        if not self._damages or now_s < self._recheck_at_s:
+            return
+        self._forget_damage(range(self.log.log_start_offset, MAX_OFFSET))
+        self._recheck_at_s = now_s + RECHECK_S
+        for offset in list(self._damages.values()):
+            try:
+                self.read(offset, max_bytes=1, end_offset=MAX_OFFSET)
+            except NotReadyError:
+                self._recheck_at_s = now_s
+            except (DamagedObjectError, NotLeaderError):
+                continue  # the problem stands
+
+    def _forget_damage(self, offsets: range) -> None:
+        if self._damages:
+            self._damages = {text: at for text, at in self._damages.items() if at not in offsets}
 
     def _check_covered(self, offset: int) -> None:
         if offset < self.pointer.end_offset:

@@ -141,9 +141,9 @@ class Tiers:
             for number, tier in enumerate(self, start=1):
                 if self._tiers.get(tier.log.key) is tier:
                     tier.apply(self.image(), self.clock.now_ms())  # leases expire, and followers catch up
+                    tier.recheck_damage(self.clock.monotonic())
                     if (leading := tier.leading()) is not None:
-                        with suppress(OSError):  # a roll that the disk refuses is tried again
-                            self._uploader.look_at(tier, leading)
+                        self._uploader.look_at(tier, leading)
                 if number % PARTITIONS_PER_TURN == 0:
                     await asyncio.sleep(0)
             await self._rest(self._look.wait)
@@ -159,10 +159,12 @@ class Tiers:
         await wait(TICK_S)
 
     async def _watch_marker(self) -> None:
+        name = marker_name(
+            new_token(self.rng)
+        )  # one for all attempts, or each failure would be logged as new
         while True:
             store = self.image().tier_store
             if store is not None and not store.marker and self._is_first_broker():
-                name = marker_name(new_token(self.rng))
                 with suppress(BucketError, StreamkeepError):  # the store reports its problem
                     self._commits.check_open()
                     await self.store.write_marker(store.url, name)

@@ -52,12 +52,15 @@ class Uploader:
     def look_at(self, tier: PartitionTier, leading: Leading) -> None:
         """Roll the partition's active segment if it has waited long enough, and queue what is due."""
         now_s = self.clock.monotonic()
-        wants_roll = tier.is_on and self._roll_if_due(tier, leading, now_s)
+        try:
+            wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s), ""
+        except OSError as error:  # it is tried again, and uploading the sealed segments may make room
+            wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
         must_adopt = not tier.is_settled and (tier.is_on or tier.has_pointer)
         has_work = must_adopt or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
         if not has_work and tier not in self._busy:
-            leading.problem = _obstacle(tier) if is_held_up else ""
+            leading.problem = refusal or (_obstacle(tier) if is_held_up else "")
         if not has_work and not is_held_up:
             leading.due_since_s = None
         elif leading.due_since_s is None:

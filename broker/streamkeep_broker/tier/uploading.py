@@ -66,6 +66,7 @@ class Upload:
         self._segments = {each.base_offset: each for each in plan.segments}
         if plan.segments:
             self._add_epochs(plan.segments[-1].next_offset)
+            self.manifest.markers_end = max(self.manifest.markers_end, log.transactions.markers_end)
             if log.compacted.compacted_end > plan.from_offset:
                 self.manifest.compacted_end = max(self.manifest.compacted_end, log.compacted.compacted_end)
 

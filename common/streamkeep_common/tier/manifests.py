@@ -45,6 +45,7 @@ def covered_by(manifest: TierManifest, pointer: TierRecord) -> TierManifest:
         return part
     is_cut = end < manifest.end_offset and not pointer.is_backup_only  # the offsets above are used again
     part.compacted_end = min(manifest.compacted_end, end) if is_cut else manifest.compacted_end
+    part.markers_end = min(manifest.markers_end, end)
     part.objects.extend(
         each for each in manifest.objects if each.end_offset > start and each.base_offset < end
     )
@@ -67,6 +68,7 @@ def pointer_to(manifest: TierManifest, generation: int) -> TierRecord:
         is_backup_only=manifest.is_backup_only,
         outcomes=manifest.outcomes,
         compacted_end=min(manifest.compacted_end, manifest.end_offset),
+        markers_end=min(manifest.markers_end, manifest.end_offset),
     )
 
 

@@ -176,6 +176,7 @@ def repurposed_pointers(before: TopicImage, after: TopicImage) -> list[MetadataR
 def _move_end(pointer: TierRecord, offset: int) -> None:
     pointer.end_offset, pointer.last_epoch = offset, 0
     pointer.compacted_end = min(pointer.compacted_end, offset)
+    pointer.markers_end = min(pointer.markers_end, offset)
     del pointer.outcomes[:]
 
 

@@ -1534,6 +1534,7 @@ class TierRecord(_message.Message):
     IS_BACKUP_ONLY_FIELD_NUMBER: _builtins.int
     OUTCOMES_FIELD_NUMBER: _builtins.int
     COMPACTED_END_FIELD_NUMBER: _builtins.int
+    MARKERS_END_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -1560,6 +1561,8 @@ class TierRecord(_message.Message):
     """The topic is, or was, compacted. Its log stays whole on disk, and reads and elections ignore this pointer."""
     compacted_end: _builtins.int
     """Below this offset, the uploaded records may have been compacted, or offsets skipped."""
+    markers_end: _builtins.int
+    """Below this offset, the uploaded records may include transaction markers; 0 = none."""
     @_builtins.property
     def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierOutcome]:
         """The transactions that have records below end_offset and their marker at or above it."""
@@ -1581,10 +1584,11 @@ class TierRecord(_message.Message):
         is_backup_only: _builtins.bool = ...,
         outcomes: _abc.Iterable[Global___TierOutcome] | None = ...,
         compacted_end: _builtins.int = ...,
+        markers_end: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -175,6 +175,7 @@ class TierManifest(_message.Message):
     COMPACTED_END_FIELD_NUMBER: _builtins.int
     OUTCOMES_FIELD_NUMBER: _builtins.int
     IS_BACKUP_ONLY_FIELD_NUMBER: _builtins.int
+    MARKERS_END_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The manifest's own name in the partition's folder."""
     start_offset: _builtins.int
@@ -184,6 +185,8 @@ class TierManifest(_message.Message):
     compacted_end: _builtins.int
     """Records below this offset may have been compacted before they were uploaded; 0 = none."""
     is_backup_only: _builtins.bool
+    """As in TierRecord."""
+    markers_end: _builtins.int
     """As in TierRecord."""
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierEntry]:
@@ -208,10 +211,11 @@ class TierManifest(_message.Message):
         compacted_end: _builtins.int = ...,
         outcomes: _abc.Iterable[_metadata_pb2.TierOutcome] | None = ...,
         is_backup_only: _builtins.bool = ...,
+        markers_end: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "markers_end", b"markers_end", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,9 +5,12 @@ Each takes a running `TiersWorld`, and raises InvariantError if its promise is b
 
 import asyncio
 from contextlib import suppress
+from errno import ENOSPC
 from pathlib import Path
+from unittest.mock import patch
 
 from streamkeep.errors import CorruptLogError, InvalidSettingError, UnavailableError
+from streamkeep_broker.tier.partition_tier import RECHECK_S
 from streamkeep_common import methods
 from streamkeep_common.errors import from_proto, raise_if_error
 from streamkeep_common.tier.names import ManifestName
@@ -82,6 +85,23 @@ async def readers_wait_out_an_outage(world):
     await world.offload(T)
     (uploads,) = (await status(world)).partitions
     assert not uploads.pending_bytes and not uploads.problem
+
+
+async def a_disk_that_refuses_a_new_segment_is_reported_and_the_sealed_ones_are_uploaded(world):
+    await world.create(T, tier_upload_ms="1h")
+    world.bucket.is_down = True
+    await world.write(T, 100)
+    await world.write(T, 1)
+    log = world.log(world.leader(T), T)
+    with patch.object(type(log), "begin_segment", side_effect=OSError(ENOSPC, "No space left on device")):
+        request = UploadNowRequest(partitions=[{"topic_id": log.topic_id, "end_offset": -1}])
+        await world.call(methods.UPLOAD_NOW, request, leader_address(world))
+        world.bucket.is_down = False
+        await world.until(lambda: world.pointer(T).end_offset == log.segments[-1].base_offset, "an upload")
+        await asyncio.sleep(2)
+        (uploads,) = (await status(world)).partitions
+        assert uploads.overdue_ms and "No space left" in uploads.problem
+    await world.until(lambda: world.pointer(T).end_offset == 101, "the rest is uploaded")
 
 
 async def a_replaced_broker_leads_from_the_end_of_the_tier(world):
@@ -252,6 +272,21 @@ async def deleting_the_records_of_a_missing_object_ends_the_problem(world):
     assert not (await status(world)).partitions[0].read_problem
 
 
+async def a_problem_lasts_until_every_missing_object_is_back(world):
+    await offloaded(world)
+    world.judge.expects_damage = True
+    removed = {key: world.bucket.objects.pop(key) for key in world.keys(".log")[:2]}
+    for key in removed:
+        with suppress(CorruptLogError):
+            await world.read(T, start=int(key.rpartition("/")[2].partition("-")[0]))
+    for key in reversed(removed):
+        await asyncio.sleep(2 * RECHECK_S)
+        assert key in (await status(world)).partitions[0].read_problem
+        world.bucket.objects[key] = removed[key]
+    await asyncio.sleep(2 * RECHECK_S)
+    assert not (await status(world)).partitions[0].read_problem
+
+
 async def a_new_replica_knows_that_the_uploaded_records_were_compacted(world):
     """Otherwise `records count` would take offsets for records, and a link would miss the compaction."""
     await world.create(T, **COMPACTED)
@@ -385,6 +420,18 @@ async def a_cut_takes_records_out_of_the_tier(world):
     assert len(await world.read_all(T)) == 60
 
 
+async def a_log_that_a_cut_empties_knows_of_the_uploaded_markers(world):
+    """Otherwise `records count` would take markers and aborted records for records."""
+    await world.create(T)
+    async with world.producer(transactional_id="a") as producer, producer.transaction() as transaction:
+        await world.send(transaction, T, 5)
+    await world.write(T, 90)
+    await world.offload(T)
+    await change_mirror(world, metadata.TOPIC_FROZEN)
+    await change_mirror(world, metadata.TOPIC_MIRROR, cuts=[{"offset": 6}])
+    assert [each.markers_end for each in (await world.admin.replica_sizes())[FIRST].values()] == [6, 6, 6]
+
+
 async def a_backups_lease_keeps_every_record(world):
     await world.create(T, tier_upload_ms="1h", retention_bytes="1", local_retention_bytes="-2")
     await world.until(lambda: world.pointer(T).topic_id, "the pointer is created")
@@ -416,6 +463,7 @@ async def a_backups_lease_keeps_every_record(world):
 
 SCENES = (
     readers_wait_out_an_outage,
+    a_disk_that_refuses_a_new_segment_is_reported_and_the_sealed_ones_are_uploaded,
     a_replaced_broker_leads_from_the_end_of_the_tier,
     the_tier_wins_an_unclean_election,
     a_broker_with_another_bucket_uploads_nothing,
@@ -426,6 +474,7 @@ SCENES = (
     the_end_of_the_records_is_found_behind_uploaded_markers,
     damage_is_named_and_blames_no_replica,
     deleting_the_records_of_a_missing_object_ends_the_problem,
+    a_problem_lasts_until_every_missing_object_is_back,
     a_new_replica_knows_that_the_uploaded_records_were_compacted,
     nothing_is_deleted_beside_a_clone,
     a_forced_recovery_adopts_the_newest_manifest,
@@ -433,5 +482,6 @@ SCENES = (
     only_a_topic_that_is_whole_on_disk_becomes_compacted,
     a_mirror_uploads_only_below_its_limit,
     a_cut_takes_records_out_of_the_tier,
+    a_log_that_a_cut_empties_knows_of_the_uploaded_markers,
     a_backups_lease_keeps_every_record,
 )
