@@ -17,7 +17,7 @@ from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Problem
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
-from streamkeep.admin.tier_status import TierStatus
+from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
@@ -51,7 +51,7 @@ class Reading:
 class TopicSummary:
     """A topic's totals. `records` is computed from offsets, so it includes any gaps in them.
 
-    `size_bytes` counts one replica of each partition, and `disk_bytes` counts all replicas.
+    `size_bytes` counts each record once, even if it is only in the bucket. `disk_bytes` counts all replicas.
     """
 
     name: str
@@ -270,10 +270,14 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
                 disk_bytes[replica.topic] += replica.size_bytes
     internal = internal_topics({topic.name for topic in reading.state.topics})
 
+    tiers = reading.state.tier.partitions if isinstance(reading.state.tier, TierStatus) else ()
+    uploads = {(each.topic, each.partition): each for each in tiers}
+
     def summary(topic: TopicInfo) -> TopicSummary:
         found = [reading.leaders.get(TopicPartition(topic.name, each.partition)) for each in topic.partitions]
         leaders = [each for each in found if each is not None]
         is_complete = len(leaders) == len(found)
+        sizes = [_log_bytes(each, uploads.get((each.topic, each.partition))) for each in leaders]
         return TopicSummary(
             topic.name,
             len(topic.partitions),
@@ -281,7 +285,7 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
             sum(max(0, each.high_watermark - each.log_start_offset) for each in leaders)
             if is_complete
             else None,
-            sum(each.size_bytes for each in leaders) if is_complete else None,
+            sum(filter(None, sizes)) if is_complete and None not in sizes else None,
             disk_bytes[topic.name],
             rates.get(topic.name),
             topic.name in internal,
@@ -289,3 +293,10 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
         )
 
     return {topic.name: summary(topic) for topic in reading.state.topics}
+
+
+def _log_bytes(leader: LogDirReplica, tier: PartitionTier | None) -> int | None:
+    """Return the size of a partition's whole log, or None if that of its part in the bucket is unknown."""
+    if not leader.local_start_offset:
+        return leader.size_bytes
+    return None if tier is None or tier.pending_bytes is None else tier.uploaded_bytes + tier.pending_bytes

@@ -80,7 +80,7 @@ async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
     if topic.is_compacted:
         await _add_compaction(cluster, online)
     await _add_transactions(cluster, online)
-    if any(each.name == "tier" and (each.value == "on" or not each.is_default) for each in info.settings):
+    if info.is_tiered:
         await _add_tier(cluster, topic)
     return topic
 

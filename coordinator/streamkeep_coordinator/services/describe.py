@@ -108,6 +108,7 @@ def topic_info(topic: TopicImage, *, in_detail: bool = False) -> TopicInfo:
         settings=all_settings(topic) if in_detail else (),
         internal=topic.internal,
         mirror=topic.mirror,
+        is_tiered=in_detail and topic.is_tiered,
     )
 
 

@@ -235,12 +235,15 @@ class TopicInfo(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
     MIRROR_FIELD_NUMBER: _builtins.int
+    IS_TIERED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     internal: _builtins.bool
     """The topic stores the cluster's own state, and clients cannot write to it."""
+    is_tiered: _builtins.bool
+    """Only in DescribeTopics: the topic has tier=on, or has had it."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """UNKNOWN_TOPIC, with the requested name or id; absent on success."""
@@ -267,10 +270,11 @@ class TopicInfo(_message.Message):
         settings: _abc.Iterable[Global___TopicSetting] | None = ...,
         internal: _builtins.bool = ...,
         mirror: _metadata_pb2.MirrorRecord | None = ...,
+        is_tiered: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

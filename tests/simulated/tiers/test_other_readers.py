@@ -35,6 +35,16 @@ def test_a_queue_gets_every_job_from_the_bucket_after_an_outage():
     play(scene)
 
 
+def test_a_topic_is_described_as_tiered_after_its_setting_is_removed():
+    async def scene(world):
+        await offloaded(world, 10)
+        await world.admin.alter_topic_settings(T, unset=["tier"])
+        await world.admin.create_topic("local", partitions=1)
+        assert [each.is_tiered for each in await world.admin.describe_topics([T, "local"])] == [True, False]
+
+    play(scene)
+
+
 async def tiered_region(simulation, prefix, stack):
     cluster = WholeCluster(simulation, prefix=prefix, broker_settings=BROKER_SETTINGS)
     bucket = SimBucket(simulation.rng(prefix))

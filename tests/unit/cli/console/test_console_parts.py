@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -25,6 +26,7 @@ from streamctl.console.topology import draw
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
 from streamkeep import TopicPartition
+from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep.security import ClientSecurity
 from streamkeep.web import logins
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
@@ -75,6 +77,20 @@ def test_rates_come_from_two_readings_of_the_same_topic():
     assert summarizer.add(reading(10, 9_000, 0, topic_id=b"2")).topics["t"].rate is None
     summarizer.interrupt()
     assert summarizer.add(reading(15, 9_500, 0, topic_id=b"2")).topics["t"].rate is None
+
+
+def test_a_topics_size_includes_the_records_that_are_only_in_the_bucket():
+    def size_with(tier, local_start_offset):
+        polled = reading(0, 100, 0)
+        polled.leaders["t", 0].MergeFrom(
+            LogDirReplica(topic="t", size_bytes=30, local_start_offset=local_start_offset)
+        )
+        return (
+            Summarizer().add(replace(polled, state=replace(polled.state, tier=tier))).topics["t"].size_bytes
+        )
+
+    tier = TierStatus("c", partitions=[PartitionTier("t", 0, "ok", "", 90, 900, pending_bytes=10)])
+    assert [size_with(tier, 70), size_with(tier, 0), size_with(None, 70)] == [910, 30, None]
 
 
 def test_problems_are_sentences_about_what_the_user_may_describe():
