@@ -350,6 +350,7 @@ _REGION_CHANGE: Shape = {
 _BACKUP: Shape = {
     **dict.fromkeys(("name", "cluster_id", "problem"), "text"),
     **dict.fromkeys(("time_ms", "size_bytes"), "number"),
+    "expires_ms": "number?",
     **{key: ["text"] for key in ("topics", "groups", "warnings")},
 }
 _BACKUP_SHAPES: Mapping[str, Shape] = {

@@ -5,6 +5,7 @@ Coordinators, brokers and mirror links (the processes that copy the records) sha
 
 from __future__ import annotations
 
+import re
 from hashlib import sha256
 from typing import Final
 
@@ -33,6 +34,15 @@ If all clusters counted from 1, a Kafka producer that fails over to another clus
 producer there, and their batches would be dropped as each other's duplicates.
 """
 
+RESTORE_LINK_PREFIX: Final = "restore-"
+"""Followed by a backup's name without its colons, this is the link of the topics that are being restored."""
+_RESTORE_LINK: Final = re.compile(RESTORE_LINK_PREFIX + r"[0-9T-]{17}Z-[0-9a-f]{16}(-latest)?")
+
+
+def is_being_restored(mirror: MirrorRecord) -> bool:
+    """Return whether the topic is read-only because the restore of a backup has not finished."""
+    return mirror.state in MIRROR_STATES and _RESTORE_LINK.fullmatch(mirror.link) is not None
+
 
 def first_own_producer_id(cluster_id: str) -> int:
     """Return the point in `OWN_PRODUCER_IDS` from which this cluster counts. It differs for each cluster."""
@@ -49,6 +59,11 @@ def read_only_error(topic: str, mirror: MirrorRecord) -> ReadOnlyTopicError:
 
     The topic is a copy of another cluster's topic, or is frozen while its producers move to another cluster.
     """
+    if is_being_restored(mirror):
+        return ReadOnlyTopicError(
+            f"topic {topic} is read-only until {mirror.link} has finished",
+            advice="Wait for it, or run `streamctl backup restore` again if it was interrupted.",
+        )
     peer = f"cluster {mirror.peer_cluster_id}" if mirror.peer_cluster_id else "another cluster"
     if mirror.state == TOPIC_FROZEN:
         return ReadOnlyTopicError(

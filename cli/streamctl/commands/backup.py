@@ -23,8 +23,8 @@ from streamctl.invocation import (
     usage_errors,
     yes_option,
 )
-from streamctl.reports.table import Alarming, Table
-from streamctl.text import counted, size_text
+from streamctl.reports.table import Alarming, Cell, Table
+from streamctl.text import counted, seconds_text, size_text
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
 from streamctl.ui.progress import Advance, bytes_bar, progress_bar
@@ -39,17 +39,18 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket") -> F:
-    variable = f"STREAMKEEP_{prefix.upper()}"
+    # Ignoring a broker's endpoint would send its keys' requests to the provider's own servers.
+    variables = [f"STREAMKEEP_{prefix.upper()}", *(["STREAMKEEP_BROKER_TIER"] if prefix == "tier" else [])]
     function = click.option(
         f"--{prefix}-credentials",
-        envvar=f"{variable}_CREDENTIALS",
+        envvar=[f"{each}_CREDENTIALS" for each in variables],
         default="environment",
         metavar="SOURCE",
         help=f"Where the {whose}'s keys are: environment (the default), machine, or the path of a file.",
     )(function)
     return click.option(
         f"--{prefix}-options",
-        envvar=f"{variable}_OPTIONS",
+        envvar=[f"{each}_OPTIONS" for each in variables],
         default="",
         metavar="NAME=VALUE,...",
         help=f"The {whose}'s options, such as endpoint=URL and region=NAME.",
@@ -103,7 +104,7 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
 @local_list_options
 @pass_invocation
 def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_credentials: str) -> None:
-    """List the backups in the bucket at URL, oldest first. This needs no cluster."""
+    """List the backups in the bucket at URL, oldest first, and when they expire. This needs no cluster."""
     found = _read(url, tier_options, tier_credentials, lambda archive: archive.list_backups())
     emit(invocation, [asdict(each) for each in found], _table(found), names=[each.name for each in found])
     _warn(each.problem for each in found if each.problem)
@@ -218,8 +219,13 @@ def restore(
     if report.topics and not dry_run:
         confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
         shown = report.warnings
-        with _bar(bytes_bar) as progress:
-            report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
+        try:
+            with _bar(bytes_bar) as progress:
+                report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
+        except KeyboardInterrupt:
+            again = f"run this command again with --name {report.backup.name}"
+            note(f"interrupted: topics may be incomplete and read-only; to finish, {again}")
+            raise
         _warn(each for each in report.warnings if each not in shown)
     _show_restore(invocation, report, dry_run=dry_run)
 
@@ -255,10 +261,20 @@ def _table(backups: Iterable[BackupInfo]) -> Table:
             len(it.topics),
             len(it.groups),
             Alarming("damaged") if it.problem else size_text(it.size_bytes),
+            _expiry(it),
         )
         for it in backups
     ]
-    return Table(("NAME", "CLUSTER", "TOPICS", "GROUPS", "SIZE"), rows, optional=("CLUSTER",))
+    return Table(("NAME", "CLUSTER", "TOPICS", "GROUPS", "SIZE", "EXPIRES"), rows, optional=("CLUSTER",))
+
+
+def _expiry(info: BackupInfo) -> Cell:
+    from streamkeep_common.seams.real.clock import RealClock
+
+    if info.expires_ms is None:
+        return "never" if info.cluster_id else None
+    left_s = (info.expires_ms - RealClock().now_ms()) / 1_000
+    return f"in {seconds_text(left_s)}" if left_s > 0 else Alarming("expired")
 
 
 def _warn(warnings: Iterable[str]) -> None:

@@ -120,7 +120,7 @@ def status(invocation: Invocation, /, *, topics: tuple[str, ...], watch_s: float
 @click.option(
     "--tier-options",
     default="",
-    envvar="STREAMKEEP_BROKER_TIER_OPTIONS",
+    envvar=["STREAMKEEP_TIER_OPTIONS", "STREAMKEEP_BROKER_TIER_OPTIONS"],
     metavar="NAME=VALUE,...",
     help="Options of the store, such as endpoint and region, as in the brokers' setting.",
 )
@@ -128,7 +128,7 @@ def status(invocation: Invocation, /, *, topics: tuple[str, ...], watch_s: float
     "--tier-credentials",
     default="environment",
     show_default=True,
-    envvar="STREAMKEEP_BROKER_TIER_CREDENTIALS",
+    envvar=["STREAMKEEP_TIER_CREDENTIALS", "STREAMKEEP_BROKER_TIER_CREDENTIALS"],
     metavar="SOURCE",
     help="Where the keys are: environment, machine, or the path of a file, as in the brokers' setting.",
 )

@@ -109,8 +109,9 @@ def _of_server(problem: Problem) -> Finding:
     if problem.kind in ("rack", "machine"):
         opening = f"Topic {problem.name} has a" if problem.kind == "rack" else "Some"
         return Finding("warn", f"{opening} {text}.", "/cluster", "Cluster")
-    if problem.kind == "balance":
-        return Finding("idle", f"The {problem.name} are {text}.", "/cluster", "Cluster")
+    if problem.kind in ("balance", "restore"):
+        opening = f"The {problem.name} are" if problem.kind == "balance" else problem.name
+        return Finding("idle", f"{opening} {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()
     is_state = problem.kind == "log-dir" or text.startswith(("fenced", "unreachable", "overloaded"))
     verb = " is " if is_state else " " if text.startswith("does ") else ": "

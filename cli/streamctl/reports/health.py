@@ -17,6 +17,7 @@ from streamctl.reports.topics import partition_state, required_isr_of
 from streamctl.reports.workloads import workload_problems
 from streamctl.text import counted
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep_common.mirroring import is_being_restored
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirReplica, LogDirState
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE, DescribeQuorumResponse, MemberStatus
@@ -111,7 +112,8 @@ def problems(found: ClusterState) -> list[Problem]:
         for kind, name, text in imbalances(found.brokers, found.topics)
     ]
     tier = () if found.tier is None else tier_problems(found.tier)
-    return [*_of_quorum(found.quorum), *_of_brokers(found), *_of_partitions(found.topics), *tier, *placement]
+    servers = [*_of_quorum(found.quorum), *_of_brokers(found)]
+    return [*servers, *_of_partitions(found.topics), *tier, *placement, *_of_restores(found.topics)]
 
 
 def _of_quorum(quorum: DescribeQuorumResponse) -> Iterator[Problem]:
@@ -168,6 +170,19 @@ def _orphans_problem(names: Sequence[str]) -> str:
         f"{counted(len(names), 'orphaned log')} may hold records that the cluster has lost in a recovery "
         f"({listed}): copy them with `streamctl log restore`, then remove *.orphaned"
     )
+
+
+def _of_restores(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
+    """Yield notices, since a restore that is still running looks the same as an interrupted one."""
+    unfinished = [each for each in topics if is_being_restored(each.mirror)]
+    for link in sorted({each.mirror.link for each in unfinished}):
+        names = _listed([each.name for each in unfinished if each.mirror.link == link])
+        yield Notice(
+            "restore",
+            link,
+            f"has not finished, and its topics are incomplete and read-only ({names}); if it was "
+            "interrupted, run `streamctl backup restore` again",
+        )
 
 
 def _of_partitions(topics: Sequence[TopicInfo]) -> Iterator[Problem]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
+from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, Self, TypeVar
 
@@ -27,7 +28,7 @@ from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.tasks import run_together
 from streamkeep_common.tier.manifests import covered_by, decode_manifest
-from streamkeep_common.tier.names import BACKUPS_FOLDER, partition_folder
+from streamkeep_common.tier.names import BACKUPS_FOLDER, parse_manifest_name, partition_folder
 from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.tier_pb2 import TierManifest
@@ -128,17 +129,31 @@ class Archive:
         return Backup(self, listed.folder, listed.name, backup)
 
     async def list_backups(self) -> list[BackupInfo]:
-        """Return all backups, oldest first. This does not check that their records still exist."""
-        found = []
+        """Return all backups, oldest first.
+
+        One whose manifests are gone, as after its expiry, has a `problem`. Its other objects are not checked.
+        """
+        found, listed = [], await self._listing()
+        manifests = {
+            folder: await self._manifests_in(folder) for folder in sorted({it.folder for it in listed})
+        }
 
         async def describe(each: _Listed) -> None:
             try:
-                found.append((await self._open(each)).info)
+                backup = await self._open(each)
             except UnreadableObjectError as error:
                 found.append(BackupInfo(each.name, each.second_ms, problem=error.message))
+            else:
+                found.append(replace(backup.info, problem=await backup.loss(manifests[each.folder])))
 
-        await in_parallel(describe, await self._listing())
+        await in_parallel(describe, listed)
         return sorted(found, key=lambda each: (each.time_ms, each.name))
+
+    async def _manifests_in(self, folder: str) -> set[str]:
+        """Return the keys of the manifests in a cluster's folder."""
+        listing = await self.request(partial(self.bucket.list_objects, folder.removesuffix("/")))
+        keys = (each.name.removeprefix(folder) for each in listing)
+        return {each for each in keys if parse_manifest_name(each.rpartition("/")[2])}
 
 
 class _Listed(NamedTuple):
@@ -183,6 +198,17 @@ class Backup:
         """Return the key of the partition's manifest, or "" if the backup has no records of it."""
         name = self._topics[partition.topic][1].pointers[partition.partition].manifest
         return name and f"{self._folder_of(partition)}/{name}"
+
+    async def loss(self, listed: Container[str]) -> str:
+        """Return a message if one of the manifests is gone. Those that are `listed` are known to exist."""
+        for partition in self.partitions:
+            if (key := self.manifest_name(partition)) and key not in listed:
+                try:
+                    await self.pieces(partition)  # The listing may lag.
+                except UnreadableObjectError as error:
+                    why = "has expired or is damaged" if self.info.expires_ms else "is damaged"
+                    return f"backup {self.info.name} {why}: {error.message}"
+        return ""
 
     async def pieces(self, partition: TopicPartition, *, may_lack_manifest: bool = False) -> list[Piece]:
         """Return the objects with the partition's records, in order. Raises BackupError if they do not match

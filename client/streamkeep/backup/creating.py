@@ -214,6 +214,7 @@ class _Creation:
             acls=map(acl_to_record, await admin.list_acls()),
             quotas=map(quota_to_record, await admin.list_quotas()),
             users=await admin.list_users(),
+            expires_ms=point.time_ms + (await tiers.describe_tier(self._client)).store.delete_delay_ms,
         )
         for each in point.topics:
             topic = topics[each.topic]
@@ -228,8 +229,8 @@ class _Creation:
             )
         if self._mirrors:
             backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")
-        if backup.acls and (hidden := await self._hidden_topics()):
-            backup.warnings.append(f"the backup leaves out {listed(hidden)}, which ACLs hid from it")
+        if backup.acls:
+            backup.warnings.extend(await self._hidden_topics())
         if point.hidden_groups:
             backup.warnings.append(
                 f"the backup leaves out {point.hidden_groups} groups that ACLs hid from it"
@@ -238,11 +239,19 @@ class _Creation:
             backup.warnings.append(f"the queues {listed(large)} were too large, and may repeat finished jobs")
         return backup
 
-    async def _hidden_topics(self) -> set[str]:
-        """Return the selected topics that are tiered, but that this client may not describe."""
-        tier = await tiers.describe_tier(self._client, all_topics=True)
-        tiered = {each.name for each in tier.topics if self._selects(each.name)}
-        return tiered.difference(await describe_topics(self._client, lambda each: each.name in tiered))
+    async def _hidden_topics(self) -> list[str]:
+        """Warn of the topics that this client may not describe. It can learn only the tiered ones' names."""
+        admin, warnings = admin_of(self._client), []
+        before = (await admin.describe_cluster()).topics
+        tiered = {each.name for each in (await tiers.describe_tier(self._client, all_topics=True)).topics}
+        visible = {each.name for each in await admin.list_topics()}
+        total = min(before, (await admin.describe_cluster()).topics)  # Topics may come and go meanwhile.
+        if named := set(filter(self._selects, tiered - visible)):
+            warnings.append(f"the backup leaves out {listed(named)}, which ACLs hid from it")
+        may_select_others = not self._patterns or not visible.issuperset(self._patterns)
+        if may_select_others and (others := total - len(visible | tiered)) > 0:
+            warnings.append(f"ACLs hid topics with tier=off from the backup, which leaves them out: {others}")
+        return warnings
 
     def _selects(self, topic: str) -> bool:
         is_local = topic.startswith((STATE_PREFIX, DRILL_PREFIX))

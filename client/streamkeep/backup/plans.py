@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from streamkeep.backup.reports import BackupError, BackupInfo
 from streamkeep.mirror.operations.plans import listed
 from streamkeep_common.errors import StreamkeepError
-from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
+from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES, RESTORE_LINK_PREFIX, is_being_restored
 from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings
 from streamkeep_common.topics import check_topic_name
 from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
@@ -15,12 +15,10 @@ from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, TOPIC_MIRROR
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
 
-LINK_PREFIX = "restore-"
-
 
 def link_name(backup: BackupInfo, *, latest: bool) -> str:
     """Return the link name that marks the topics of this restore, so that only it continues them."""
-    return LINK_PREFIX + backup.name.replace(":", "") + ("-latest" if latest else "")
+    return RESTORE_LINK_PREFIX + backup.name.replace(":", "") + ("-latest" if latest else "")
 
 
 def new_names(backup: BackupInfo, topics: Collection[str], rename_to: str | None) -> dict[str, str]:
@@ -55,7 +53,7 @@ def finished_topics(
             "Nothing was changed. Delete them, choose others with --topic, or give one a new name with --as."
         )
         for other in taken.values():
-            if other.link.startswith(LINK_PREFIX) and other.state in MIRROR_STATES:
+            if is_being_restored(other):
                 advice = (
                     f"Repeat the unfinished {other.link} with its backup and options, or delete its topics."
                 )
@@ -111,6 +109,8 @@ def warnings(
 ) -> Iterator[str]:
     """Yield what the operator should know before these topics are restored."""
     topics = {point.topic: saved.settings for point, saved in _topics(backup, set(names.values()))}
+    if topics and 0 < backup.expires_ms <= now_ms:
+        yield "the backup has expired, so its cluster may delete its objects at any time"
     if topics and latest:
         yield (
             "the records that were uploaded after the backup may include parts of transactions, and groups "

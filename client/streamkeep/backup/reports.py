@@ -27,7 +27,10 @@ class UnreadableObjectError(BackupError):
 
 @dataclass(frozen=True, slots=True)
 class BackupInfo:
-    """One backup. If its own object is damaged, `problem` says so, and only its name and time are known."""
+    """One backup. `problem` says why it cannot be restored, if a listing shows that.
+
+    If its own object is damaged, only its name and time are known.
+    """
 
     name: str
     time_ms: int
@@ -39,6 +42,8 @@ class BackupInfo:
     size_bytes: int = 0
     warnings: list[str] = field(default_factory=list)
     problem: str = ""
+    expires_ms: int | None = None
+    """From when the brokers may delete its objects, by the delete delay at its creation. None for a copy."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,14 @@ def info_of(name: str, backup: StoredBackup) -> BackupInfo:
     point = backup.point
     topics, groups = [each.topic for each in point.topics], [each.group for each in point.groups]
     return BackupInfo(
-        name, point.time_ms, point.cluster_id, topics, groups, backup.size_bytes, list(backup.warnings)
+        name,
+        point.time_ms,
+        point.cluster_id,
+        topics,
+        groups,
+        backup.size_bytes,
+        list(backup.warnings),
+        expires_ms=backup.expires_ms or None,
     )
 
 

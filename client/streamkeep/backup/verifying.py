@@ -44,6 +44,7 @@ async def copy_backup(
     Raises BackupError if an object is missing or damaged.
     """
     backup = await archive.find(name)
+    backup.stored.ClearField("expires_ms")
     copy = Backup(destination, backup.stored.point.cluster_id + "/", backup.info.name, backup.stored)
     if (copy.url + "/").startswith(backup.url + "/"):
         raise BackupError(f"the copy would be inside {backup.url}", advice="Choose another destination.")
@@ -65,4 +66,4 @@ async def copy_backup(
     await in_parallel(copy_manifest, backup.partitions)
     await in_parallel(copy_piece, pieces)
     await copy.store()
-    return Verification(backup.info, len(pieces), [])
+    return Verification(copy.info, len(pieces), [])

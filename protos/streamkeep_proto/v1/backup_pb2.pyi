@@ -40,10 +40,15 @@ class StoredBackup(_message.Message):
     USERS_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    EXPIRES_MS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     """1. A reader refuses a greater version."""
     size_bytes: _builtins.int
     """The size of all objects that a restore reads, in bytes."""
+    expires_ms: _builtins.int
+    """From when the brokers may delete its objects, by the delete delay at its creation, in ms since 1970-01-01 UTC;
+    0 = never, as in a copy.
+    """
     @_builtins.property
     def point(self) -> _restore_points_pb2.RestorePoint:
         """The offsets of the topics, groups and queues."""
@@ -79,10 +84,11 @@ class StoredBackup(_message.Message):
         users: _abc.Iterable[_builtins.str] | None = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
         size_bytes: _builtins.int = ...,
+        expires_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "point", b"point", "quotas", b"quotas", "size_bytes", b"size_bytes", "topics", b"topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "expires_ms", b"expires_ms", "point", b"point", "quotas", b"quotas", "size_bytes", b"size_bytes", "topics", b"topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,13 +3,18 @@
 make sim WORLD=backups SEEDS=300 FROM=0
 """
 
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
 
+from streamctl.reports.health import ClusterState, problems
 from streamkeep import QueueConsumer
+from streamkeep.admin.admin import Admin
 from streamkeep.backup import BackupError, copy_backup, creating, verify_backup
 from streamkeep_common.image.access import Acl, Quota
+from streamkeep_common.mirroring import read_only_error
+from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 from tests.sim.backups.story import run_seed
 from tests.sim.backups.world import with_a_bucket
 from tests.sim.bucket import SimBucket
@@ -101,6 +106,10 @@ async def test_a_missing_or_damaged_object_is_named_and_skipped_only_on_request(
     with pytest.raises(BackupError, match=third):
         await world.restore()
     assert await world.west.state("t") == "mirror"
+    (unfinished,) = await world.west.admin.describe_topics(["t"])
+    (notice,) = problems(ClusterState(DescribeQuorumResponse(), [], [unfinished], {}))
+    assert notice.kind == "restore" and "read-only (t)" in notice.problem
+    assert "backup restore" in read_only_error("t", unfinished.mirror).advice
     assert (await world.restore(skip_missing=True)).missing == [damaged]
     del world.bucket.objects[second]
     assert (await world.restore(topics=["t"], rename_to="gaps", skip_missing=True)).missing == [
@@ -122,6 +131,27 @@ async def test_a_damaged_backup_is_listed_and_never_replaced_by_an_older_one(wor
 
 
 @with_a_bucket
+async def test_a_backup_is_whole_until_it_expires_and_is_then_listed_as_lost_and_removed(world):
+    copy = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    await world.enable_tier(world.east, delete_delay_ms=20_000)
+    (first, *_), _ = await three_objects(world)
+    assert first.expires_ms == first.time_ms + 20_000
+    await copy_backup(world.archive(), world.archive(copy), first.name)
+    (await world.east.admin.delete_records({("t", 0): 2})).values_or_raise()
+    await world.sleep((first.expires_ms - world.east.client.clock.now_ms()) / 1_000 - 1)
+    assert not (await verify_backup(world.archive(), first.name)).problems
+    assert not any(each.problem for each in await world.archive().list_backups())
+    await world.sleep(15)
+    assert "has expired" in (await world.archive().list_backups())[0].problem
+    assert "has expired" in (await world.restore(dry_run=True)).warnings[0]
+    newest = await world.back_up()
+    assert await world.archive().list_backups() == [newest]
+    assert await world.archive(copy).list_backups() == [replace(first, expires_ms=None)]
+    await world.restore(bucket=copy)
+    assert await world.west.values("t") == [[b"a"]]
+
+
+@with_a_bucket
 async def test_a_backup_that_cannot_finish_says_why_and_lets_records_be_deleted_again(world):
     await world.create_topic("t", 1)
     await world.east.write("t", [b"a", b"b"])
@@ -137,16 +167,26 @@ async def test_a_backup_that_cannot_finish_says_why_and_lets_records_be_deleted_
 
 @with_a_bucket
 async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
-    describe_topics = creating.describe_topics
+    describe_topics, list_topics = creating.describe_topics, Admin.list_topics
 
     async def without_the_secret(client, wanted):
-        return await describe_topics(client, lambda each: each.name != "secret" and wanted(each))
+        return await describe_topics(client, lambda each: "secret" not in each.name and wanted(each))
+
+    async def visible(admin):
+        return [each for each in await list_topics(admin) if "secret" not in each.name]
 
     await world.create_topic("t", 1)
     await world.create_topic("secret", 1)
     await world.east.admin.add_acls([Acl("User:ann", "read", "topic", "t")])
     assert not (await world.back_up()).warnings
-    with patch.object(creating, "describe_topics", without_the_secret):
+    with (
+        patch.object(creating, "describe_topics", without_the_secret),
+        patch.object(Admin, "list_topics", visible),
+    ):
         (warning,) = (await world.back_up()).warnings
         assert "secret" in warning
         assert not (await world.back_up(exclude=["secret"])).warnings
+        await world.east.admin.create_topic("local-secret", partitions=1)
+        (warning,) = (await world.back_up(exclude=["secret"])).warnings
+        assert "tier=off" in warning
+        assert not (await world.back_up(topics=["t"])).warnings

@@ -2,6 +2,7 @@
 
 import pytest
 
+from streamctl.commands import backup, tier
 from streamctl.reports.tier import tier_problems, topics_table
 from streamkeep.admin.tier_status import tier_status
 from streamkeep_common.errors import UnavailableError
@@ -59,3 +60,12 @@ def test_the_bucket_is_usable_only_if_every_broker_says_so():
 def test_a_deposed_leader_does_not_hide_its_successors_report():
     found = status({1: report(high_watermark=9, read_problem="missing"), 2: report(high_watermark=5)})
     assert found.partitions[0].state == "unreadable"
+
+
+@pytest.mark.parametrize("variable", ["STREAMKEEP_TIER", "STREAMKEEP_BROKER_TIER"])
+@pytest.mark.parametrize("command", [tier.verify, *backup.backup.commands.values()], ids=lambda it: it.name)
+def test_every_command_that_opens_the_bucket_finds_the_same_endpoint(monkeypatch, command, variable):
+    monkeypatch.setenv(f"{variable}_OPTIONS", "endpoint=http://127.0.0.1:1")
+    monkeypatch.setenv(f"{variable}_CREDENTIALS", "./keys")
+    found = command.make_context(command.name, [], resilient_parsing=True).params
+    assert (found["tier_options"], found["tier_credentials"]) == ("endpoint=http://127.0.0.1:1", "./keys")
