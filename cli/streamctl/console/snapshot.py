@@ -49,7 +49,7 @@ class Reading:
 
 @dataclass(frozen=True, slots=True)
 class TopicSummary:
-    """A topic's totals. `records` is computed from offsets, so it includes any gaps in them.
+    """A topic's totals. `records` is computed from offsets, so it includes markers and compacted records.
 
     `size_bytes` counts each record once, even if it is only in the bucket. `disk_bytes` counts all replicas.
     """
@@ -282,9 +282,7 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
             topic.name,
             len(topic.partitions),
             max((len(each.replicas) - len(each.adding_replicas) for each in topic.partitions), default=0),
-            sum(max(0, each.high_watermark - each.log_start_offset) for each in leaders)
-            if is_complete
-            else None,
+            _offsets_in(topic, leaders) if is_complete else None,
             sum(filter(None, sizes)) if is_complete and None not in sizes else None,
             disk_bytes[topic.name],
             rates.get(topic.name),
@@ -293,6 +291,19 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
         )
 
     return {topic.name: summary(topic) for topic in reading.state.topics}
+
+
+def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:
+    """Count a topic's offsets, without the millions that its latest failover or restore has skipped."""
+    starts = {each.partition: each.offset for each in topic.mirror.branches}
+    ends = {each.partition: each.offset for each in topic.mirror.promotions}
+    total = 0
+    for each in leaders:
+        first, end = each.log_start_offset, each.high_watermark
+        gap_end = ends.get(each.partition, 0)
+        gap = range(max(first, starts.get(each.partition, gap_end)), min(end, gap_end))
+        total += len(range(first, end)) - len(gap)
+    return total
 
 
 def _log_bytes(leader: LogDirReplica, tier: PartitionTier | None) -> int | None:

@@ -93,6 +93,15 @@ def test_a_topics_size_includes_the_records_that_are_only_in_the_bucket():
     assert [size_with(tier, 70), size_with(tier, 0), size_with(None, 70)] == [910, 30, None]
 
 
+@pytest.mark.parametrize(("start", "records"), [(0, 15), (50, 5), (102, 3)])
+def test_the_offsets_that_a_restore_skips_are_not_records(start, records):
+    polled = reading(0, 105, 0)
+    polled.leaders["t", 0].log_start_offset = start
+    polled.state.topics[0].mirror.branches.add(offset=10)
+    polled.state.topics[0].mirror.promotions.add(offset=100)
+    assert Summarizer().add(polled).topics["t"].records == records
+
+
 def test_problems_are_sentences_about_what_the_user_may_describe():
     summarizer = Summarizer()
     summarizer.add(reading(0, 1_000, 0))
