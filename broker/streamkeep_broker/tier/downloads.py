@@ -1,7 +1,7 @@
 """Downloads from the bucket that all of a broker's readers share, within one memory budget.
 
 A reader never waits here. It is told that its data is not ready, and is woken to ask again. A download that
-fails wakes its readers after a pause, so it is repeated only while somebody still wants it.
+fails wakes its readers after a pause, so it is repeated only while a reader still wants it.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Downloads:
             self._running[wanted.key] = run_watched(self._download(download), self._on_failure)
 
     def _make_room(self, size_bytes: int) -> bool:
-        """Drop the oldest downloads that nobody needs until this one fits, and return whether it does."""
+        """Drop the oldest downloads that no reader needs until this one fits, and return whether it does."""
         if self._fits(size_bytes):
             return True
         now_s = self._clock.monotonic()

@@ -103,7 +103,7 @@ class Uploader:
         return now_s - leading.stale_since_s >= min(STALE_MANIFEST_S, delay_s)
 
     async def work(self) -> None:
-        """Upload one partition at a time, for ever."""
+        """Upload one partition at a time, until cancelled."""
         while True:
             while not self._due:
                 self._has_due.clear()

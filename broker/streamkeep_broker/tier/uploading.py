@@ -35,7 +35,7 @@ SMALL_BYTES = 4 * MIB
 class Upload:
     """One attempt to write the next generation of a partition's tier, under names of its own.
 
-    It copies what it needs from the log's state when it is created, because the log may change meanwhile.
+    It copies what it needs from the log's state when it is created, because the log keeps changing.
     """
 
     def __init__(

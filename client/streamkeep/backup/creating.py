@@ -155,7 +155,7 @@ class _Creation:
             queue_state_bytes=QUEUE_STATE_BYTES,
         )
         point = await tiers.take_point(client, request)
-        # A transaction in the point may also have written to a topic that was created meanwhile.
+        # A transaction in the point may also have written to a topic that was created in the meantime.
         topics = {each.name: each for each in await self.select()}
         if not covers(point, topics.values()) or len(topics) != len(point.topics):
             return None

@@ -125,7 +125,7 @@ def warnings(
     ]:
         yield (
             f"the backup is older than the retention_ms of {listed(expired)}, which would delete all their "
-            "records at once, so they get retention_ms=-1; set it again when you no longer need those"
+            "records immediately, so they get retention_ms=-1; set it again when you no longer need those"
         )
 
 

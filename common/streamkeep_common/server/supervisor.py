@@ -1,7 +1,7 @@
 """Runs several servers as child processes: starts them together, restarts them singly, and stops them all.
 
 A child stops when its standard input ends, so it also stops if the supervisor is killed. The supervisor sends
-no signal to ask for that, because a second signal makes a server exit at once, and a service manager may
+no signal to ask for that, because a second signal makes a server exit immediately, and a service manager may
 have sent the first. Each child has its own session, so Ctrl-C reaches only the supervisor.
 """
 

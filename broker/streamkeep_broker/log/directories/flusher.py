@@ -190,7 +190,7 @@ class Flusher:
                 self._arm()
 
     async def sync_journaled(self, logs: Sequence[FlushedLog]) -> None:
-        """Sync what is durable of these logs only in a journal, which they may go on using. Raises OSError.
+        """Sync these logs' records that are durable only in a journal, which stays in use. Raises OSError.
 
         The latest call is served first, so that a truncation does not wait for a whole checkpoint.
         """
@@ -286,7 +286,7 @@ class Flusher:
         return [Share(files[at::count], directories[at::count], unread[at::count]) for at in range(count)]
 
     def _carry_out(self, shares: Sequence[Share], finish: Callable[[], None]) -> None:
-        """Run the shares at once, and call `finish` if all succeed."""
+        """Run the shares concurrently, and call `finish` if all succeed."""
         running = {
             worker.run(partial(share.carry_out, self._disk)): share
             for worker, share in zip(self._workers, shares, strict=False)

@@ -27,7 +27,7 @@ class DamagedJournalError(ValueError):
 
 
 class Ring:
-    """Hands out entry numbers. The entries from `head` up to `tail` are *live*, and must not be overwritten.
+    """Assigns entry numbers. The entries from `head` up to `tail` are *live*, and must not be overwritten.
 
     One block stays free for each log that has live items, so that it can always be forgotten.
     """

@@ -162,7 +162,7 @@ class FolderBucket:
             if self._entries(path) is not None:
                 yield from self._objects(f"{prefix}{entry}/")
             elif not entry.endswith(UNFINISHED_SUFFIX):
-                with suppress(FileNotFoundError):  # deleted meanwhile
+                with suppress(FileNotFoundError):  # deleted in the meantime
                     yield StoredObject(
                         prefix + entry, self._disk.file_size(path), self._disk.modified_ms(path)
                     )
@@ -174,7 +174,7 @@ class FolderBucket:
             return
         self._disk.remove_file(path)
         for unfinished in (path.with_name(each) for each in entries if each.endswith(UNFINISHED_SUFFIX)):
-            with suppress(FileNotFoundError):  # finished meanwhile
+            with suppress(FileNotFoundError):  # finished in the meantime
                 if self._disk.modified_ms(unfinished) < abandoned_ms:
                     self._disk.remove_file(unfinished)
         self._disk.sync_directory(path.parent)

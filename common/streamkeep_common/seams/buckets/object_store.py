@@ -1,7 +1,7 @@
 """A bucket in an S3-compatible store, Google Cloud Storage or Azure Blob Storage, through obstore.
 
 It uses the library's blocking calls on threads of its own. The asynchronous ones wake the event loop from a
-thread that nobody can join, which aborts the process if the interpreter exits at that moment.
+thread that cannot be joined, which aborts the process if the interpreter exits at that moment.
 """
 
 from __future__ import annotations
