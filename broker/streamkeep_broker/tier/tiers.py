@@ -159,17 +159,17 @@ class Tiers:
         await wait(TICK_S)
 
     async def _watch_marker(self) -> None:
-        name = marker_name(
-            new_token(self.rng)
-        )  # one for all attempts, or each failure would be logged as new
+        name = ""  # It is kept for all attempts to write one marker, or each failure would be logged as new.
         while True:
             store = self.image().tier_store
             if store is not None and not store.marker and self._is_first_broker():
+                name = name or marker_name(new_token(self.rng))
                 with suppress(BucketError, StreamkeepError):  # the store reports its problem
                     self._commits.check_open()
                     await self.store.write_marker(store.url, name)
                     await self._commits.send(AlterTiersRequest(url=store.url, marker=name))
             elif store is not None:
+                name = ""
                 await self.store.check_marker()
             await self._check.wait(MARKER_RETRY_S if self.store.problem else MARKER_CHECK_S)
 

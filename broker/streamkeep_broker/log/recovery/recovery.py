@@ -283,7 +283,7 @@ class _Recovery:
         elif self._files.is_incomplete:
             reason = (
                 "acknowledged records may be missing here, because the journal could not restore them; if no "
-                f"other replica has them, stop the broker and remove {self._path / INCOMPLETE_NAME} to go on"
+                f"other replica has them, stop the broker and remove {self._path / INCOMPLETE_NAME}"
             )
         else:
             return
