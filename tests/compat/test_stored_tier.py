@@ -1,0 +1,46 @@
+"""The objects and backups that an earlier release wrote to its bucket are read and restored whole."""
+
+from pathlib import Path
+
+import pytest
+
+from streamkeep import Admin, Client, Consumer
+from streamkeep.backup import Archive, open_bucket, restore_backup
+from tests.compat.write_data import unpack
+from tests.compat.write_tier import BACKED_UP, COMMITTED_OFFSET, GROUP, LATER, TOPIC
+from tests.support.processes.cluster import Cluster
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+RELEASES = [archive.parent for archive in Path(__file__).parent.glob("*/tier.tar.xz")]
+
+
+@pytest.fixture(params=RELEASES, ids=lambda release: release.name)
+def bucket(request, tmp_path):
+    unpack(request.param / "tier.tar.xz", tmp_path)
+    return (tmp_path / "bucket").as_uri()
+
+
+async def values(bootstrap):
+    async with Consumer(bootstrap) as consumer:
+        await consumer.assign({(TOPIC, 0): "earliest"})
+        return [each.value async for each in consumer.records(until=await consumer.end_offsets([(TOPIC, 0)]))]
+
+
+async def test_a_released_cluster_reads_its_bucket_and_its_disk_as_one_log(bucket, tmp_path):
+    async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.enable_tier(bucket, moved=True)
+        assert await values(cluster.bootstrap) == BACKED_UP + LATER
+        verified = await admin.verify_tier(deep=True)
+        assert verified.objects and not verified.faults
+
+
+async def test_a_released_backup_is_restored_into_a_new_cluster(bucket, tmp_path):
+    (folder := tmp_path / "new").mkdir()
+    async with Cluster(folder) as cluster, Client(cluster.bootstrap) as client:
+        async with Archive(open_bucket(bucket)) as archive:
+            await restore_backup(client, archive)
+        assert await values(client) == BACKED_UP
+        async with Consumer(client, group=GROUP) as consumer:
+            await consumer.assign([(TOPIC, 0)])
+            assert (await consumer.committed())[TOPIC, 0].offset == COMMITTED_OFFSET
