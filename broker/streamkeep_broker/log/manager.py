@@ -34,7 +34,7 @@ from streamkeep_broker.log.producers.producer_limit import ProducerLimit
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment.file_cache import FileCache
-from streamkeep_broker.log.segment.files import LOST_NAME
+from streamkeep_broker.log.segment.files import INCOMPLETE_NAME, LOST_NAME
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES
@@ -288,6 +288,10 @@ class LogManager:
         """
         is_empty = not log.log_end_offset and not log.defects
         return is_empty and self._disk.exists(log.path / LOST_NAME)
+
+    def is_incomplete(self, log: PartitionLog) -> bool:
+        """Return whether the log may lack acknowledged records that the journal could not restore."""
+        return self._disk.exists(log.path / INCOMPLETE_NAME)
 
     def forget_loss(self, log: PartitionLog) -> None:
         """Stop treating this empty log as one whose files were lost.

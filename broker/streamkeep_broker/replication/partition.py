@@ -546,12 +546,15 @@ class Partition:
         """Return the start that a client asks for: `before_offset`, or the high watermark if that is -1.
 
         Raises OffsetOutOfRangeError for an offset past the high watermark, InternalTopicError for an internal
-        topic, ReadOnlyTopicError for a topic that is not writable, and UnavailableError during a backup.
+        topic, ReadOnlyTopicError for a topic that is not writable, and UnavailableError during a backup. A
+        new leader raises OffsetNotAvailableError if the result depends on a high watermark that is stale.
         """
         self.check_clients_may_write()
         if self.mirror is not None and (self.mirror.is_frozen or self.mirror.is_mirror):
             raise read_only_error(self.log.topic, self.mirror.record)
         log = self.log
+        if before_offset == -1 or log.high_watermark < before_offset <= log.log_end_offset:
+            self.check_watermark_known()
         target = log.high_watermark if before_offset == -1 else before_offset
         if not 0 <= target <= log.high_watermark:
             raise OffsetOutOfRangeError(

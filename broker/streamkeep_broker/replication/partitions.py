@@ -57,6 +57,12 @@ LOGS_AT_ONCE = 10
 """The number of logs created before yielding to the event loop. Each takes several system calls, and a
 topic may have ten thousand."""
 
+KEEP_INCOMPLETE_S = 10.0
+"""How long a log whose journal was lost is kept before it may be replaced by a copy of the leader's.
+
+The leader may have crashed too, and not be fenced yet. This log may then be the longest one that is left.
+"""
+
 _logger = logging.getLogger(__name__)
 
 
@@ -118,6 +124,8 @@ class Partitions:
         self._more_is_due = False
         self._withheld: dict[Key, None] = {}
         """Elected replicas that must not lead yet because their data is lost; see `ReplicaTrouble`."""
+        self._kept: dict[Key, asyncio.TimerHandle] = {}
+        """The replicas that are not reset before their timer fires; see `KEEP_INCOMPLETE_S`."""
         self._pending_logs: dict[Key, tuple[PartitionImage, bool]] = {}
         """Replicas whose logs have not been created yet. Each maps to the partition metadata that first
         assigned it to this broker, and to whether that assignment named a new log directory."""
@@ -150,8 +158,10 @@ class Partitions:
         """Redirect a consumer in `rack`: return the replica to fetch from, or None if that is the leader."""
         image = self._image.partition(*partition.log.key)
         replica = None if image is None else preferred_read_replica(self._image, image, rack)
-        if replica is not None and partition.leadership is not None:
-            partition.leadership.has_read_replicas = True
+        leadership = partition.leadership
+        if replica is not None and leadership is not None and not leadership.has_read_replicas:
+            leadership.has_read_replicas = True
+            leadership.notify_followers()  # a high watermark may still be lingering
         return replica
 
     def images(self) -> Iterator[tuple[Partition, PartitionImage]]:
@@ -290,6 +300,9 @@ class Partitions:
             self._reports.damaged(partition, Damage.LOST)
         elif hosted.log.defects:
             self._reports.damaged(partition)
+            if self._logs.is_incomplete(hosted.log) and key not in self._kept:
+                loop = asyncio.get_running_loop()
+                self._kept[key] = loop.call_later(KEEP_INCOMPLETE_S, self._stop_keeping, key)
         return partition
 
     def _make_partition(self, log: PartitionLog) -> Partition:
@@ -330,7 +343,7 @@ class Partitions:
         partition.apply(part._replace(leader=0) if must_wait else part, hint, brokers=self._image.brokers)
         if self._takeovers.is_busy(partition.log):
             return  # `_rehost` is called when it ends
-        if trouble.may_be_reset and image.leader and not self._logs.directory_of(partition.log).is_offline:
+        if trouble.may_be_reset and image.leader and self._can_reset(partition.log):
             self._following.leave(partition, None)
             partition.end_readers(self._not_hosted_here(image))
             self._replica_reset.begin(partition.log)
@@ -428,6 +441,13 @@ class Partitions:
         """
         self._rehost(partition.log.key)
 
+    def _can_reset(self, log: PartitionLog) -> bool:
+        return log.key not in self._kept and not self._logs.directory_of(log).is_offline
+
+    def _stop_keeping(self, key: Key) -> None:
+        del self._kept[key]
+        self._rehost(key)
+
     def _replica_was_reset(self, key: Key) -> None:
         partition = self._partitions.get(key)
         if partition is not None:
@@ -459,6 +479,8 @@ class Partitions:
     async def stop(self) -> None:
         """Stop creating new replicas' logs, and cancel mirror truncations and resets of damaged replicas."""
         self._pending_logs.clear()
+        for timer in self._kept.values():
+            timer.cancel()
         await self._cutter.stop()
         await self._takeovers.stop()
         await self._replica_reset.stop()

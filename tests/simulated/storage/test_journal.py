@@ -275,8 +275,17 @@ def test_journals_begin_when_the_feature_level_is_raised_and_outlast_a_power_cut
         run_simulation(1, story)
 
 
-@pytest.mark.parametrize(("longest", "down_s"), [(1, 10), (2, 10), (3, 0)])
-def test_if_all_replicas_lose_their_journals_the_longest_log_is_elected_uncleanly(longest, down_s, caplog):
+def lose_journal(host, *, kept_records):
+    """Kill the broker, and leave it no journal and only the first records of the topic "events"."""
+    (log,) = (each for each in host.machine.component.logs if each.topic == "events")
+    path, size = log.segments[0].path, log.segments[0].size
+    host.kill()
+    host.disk.cut_short(path, lost_bytes=size - size // RECORDS * kept_records)
+    host.disk.remove_file(Path(DATA, "journal"))
+
+
+@pytest.mark.parametrize(("place", "down_s"), [(0, 10), (1, 10), (2, 0)])
+def test_if_all_replicas_lose_their_journals_the_longest_log_is_elected_uncleanly(place, down_s, caplog):
     async def story(sim):
         cluster = WholeCluster(sim, brokers=3, broker_settings={"journal_bytes": "1MiB"})
         await cluster.start()
@@ -285,19 +294,40 @@ def test_if_all_replicas_lose_their_journals_the_longest_log_is_elected_uncleanl
             await asyncio.sleep(2)
             for _ in range(RECORDS):
                 await producer.send_and_wait("events", b"x")
+            replicas = (await admin.describe_topic("events")).partitions[0].replicas
             for number, host in cluster.brokers.items():
-                (log,) = (each for each in host.machine.component.logs if each.topic == "events")
-                path, size = log.segments[0].path, log.segments[0].size
-                kept = size // RECORDS * (4 if number == longest else 2)
-                host.kill()
-                host.disk.cut_short(path, lost_bytes=size - kept)
-                host.disk.remove_file(Path(DATA, "journal"))
+                lose_journal(host, kept_records=4 if number == replicas[place] else 2)
             await asyncio.sleep(down_s)
-            for number in cluster.brokers:
+            for number in reversed(replicas):  # the leader is last, and may not be fenced until then
                 await cluster.start_broker(number)
+                await asyncio.sleep(0.5)
             assert (await producer.send_and_wait("events", b"x")).offset == 4
             await asyncio.sleep(10)
             assert len((await admin.describe_topic("events")).partitions[0].isr) == 3
+            return replicas[place]
+
+    longest = run_simulation(1, story)
+    assert caplog.text.count(f"neither in sync nor eligible: events-0 by broker {longest}") == 1
+
+
+def test_a_lost_journal_is_reported_as_an_unclean_election_also_where_those_are_allowed(caplog):
+    async def story(sim):
+        cluster = WholeCluster(sim, brokers=2, broker_settings={"journal_bytes": "1MiB"})
+        await cluster.start()
+        async with cluster.client() as client, Admin(client) as admin, Producer(client) as producer:
+            settings = {"unclean_leader_election": "on", "min_insync_replicas": 1}
+            await admin.create_topic("events", partitions=1, replication_factor=2, settings=settings)
+            await asyncio.sleep(2)
+            leader, follower = (await admin.describe_topic("events")).partitions[0].replicas
+            cluster.brokers[follower].kill()
+            for _ in range(RECORDS):
+                await producer.send_and_wait("events", b"x")
+            lose_journal(cluster.brokers[leader], kept_records=3)
+            await cluster.start_broker(leader)
+            await asyncio.sleep(2)
+            assert (await admin.describe_topic("events")).partitions[0].leader == leader
+            await cluster.start_broker(follower)
+            assert (await producer.send_and_wait("events", b"x")).offset == 3
 
     run_simulation(1, story)
-    assert caplog.text.count(f"neither in sync nor eligible: events-0 by broker {longest}") == 1
+    assert caplog.text.count("neither in sync nor eligible: events-0") == 1

@@ -59,7 +59,7 @@ def _outcome(
     if report.damaged:
         leader_and_isr = _without(image, found, broker_id)
         if leader_and_isr is None and (report.may_lack_end or not report.log_end_offset):
-            leader_and_isr = _waiting_for_all(found, broker_id)
+            leader_and_isr = _unclean_recovery(found, broker_id, may_lack_end=report.may_lack_end)
         outcome.may_copy_anew = leader_and_isr is not None
         if leader_and_isr is not None and found.partition not in changes:
             changes.add(Change(found.partition, leader_and_isr, new_leader_epoch=True))
@@ -100,15 +100,19 @@ def _without(image: ClusterImage, found: Found, broker_id: int) -> LeaderAndIsr 
     return leader_and_isr if leader_and_isr.isr or leader_and_isr.elr else None
 
 
-def _waiting_for_all(found: Found, broker_id: int) -> LeaderAndIsr | None:
+def _unclean_recovery(found: Found, broker_id: int, *, may_lack_end: bool) -> LeaderAndIsr | None:
     """Return a leaderless state in which the partition waits for all replicas to report their log ends.
 
     This is for when the replica on `broker_id` has lost records and was the only one in the ISR and ELR.
-    Returns None, for no change, if that replica was not their only member, if the partition has no other
-    replica, or if the topic allows unclean elections.
+    Returns None, for no change, if that replica was not their only member, or if the partition has no other
+    replica.
+
+    A topic that allows unclean elections waits for no other replica. One that may lack its end is elected
+    again, so that the possible loss is reported.
     """
     partition = found.partition
-    is_last = partition.isr + partition.elr == (broker_id,)
-    if not is_last or is_unclean_allowed(found.topic) or len(partition.replicas) == 1:
+    if partition.isr + partition.elr != (broker_id,) or len(partition.replicas) == 1:
         return None
+    if is_unclean_allowed(found.topic):
+        return LeaderAndIsr((), (), 0, (broker_id,)) if may_lack_end else None
     return LeaderAndIsr((), (), 0, partition.replicas)
