@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Awaitable, Callable, Container, Iterable
 from dataclasses import replace
 from functools import partial
@@ -28,7 +29,12 @@ from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.tasks import run_together
 from streamkeep_common.tier.manifests import covered_by, decode_manifest
-from streamkeep_common.tier.names import BACKUPS_FOLDER, parse_manifest_name, partition_folder
+from streamkeep_common.tier.names import (
+    BACKUPS_FOLDER,
+    parse_manifest_name,
+    partition_folder,
+    topic_folder_name,
+)
 from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.tier_pb2 import TierManifest
@@ -37,6 +43,7 @@ AT_ONCE: Final = 4
 """How many objects are in memory at a time. Each takes up to three times its size of 64 MiB."""
 
 _FIRST_RETRY: Final = RetryPolicy(first_wait_ms=100, max_wait_ms=1_000, budget_ms=5_000)
+_PARTITION: Final = re.compile(r"[0-9]{1,5}")
 
 T = TypeVar("T")
 
@@ -228,6 +235,27 @@ class Backup:
                 return [whole]
             raise whole.error(error.message) from None
         return pieces_of(partition, self._folder_of(partition), manifest, point)
+
+    async def with_added_partitions(self, topics: Container[str]) -> tuple[Backup, dict[str, int]]:
+        """Return a backup that also has, as empty ones, the partitions that `topics` got after it was made.
+
+        Also returns the new partition count of each topic that has grown.
+        """
+        archive, grown, backup = self._archive, {}, StoredBackup()
+        backup.CopyFrom(self.stored)
+
+        async def grow(number: int) -> None:
+            point, saved = backup.point.topics[number], backup.topics[number]
+            folder = self._folder + topic_folder_name(point.topic, point.topic_id)
+            names = await archive.request(partial(archive.bucket.list_folders, folder))
+            count = max((int(each) + 1 for each in names if _PARTITION.fullmatch(each)), default=0)
+            while len(point.partitions) < count:
+                point.partitions.add()
+                saved.pointers.add()
+                grown[point.topic] = count
+
+        await in_parallel(grow, [at for at, each in enumerate(backup.point.topics) if each.topic in topics])
+        return Backup(archive, self._folder, self.info.name, backup), dict(sorted(grown.items()))
 
     async def with_later_pieces(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
         """Return `pieces`, and the objects that were uploaded after the partition's restore point."""

@@ -129,6 +129,13 @@ def warnings(
         )
 
 
+def growth_warning(topic: str, partitions: int) -> str:
+    return (
+        f"partitions were added to {topic} after the backup, so it gets {partitions}, up to the last one "
+        "with uploads; groups have no offsets in the added ones"
+    )
+
+
 def _has_expired(settings: Mapping[str, str], age_ms: int) -> bool:
     try:
         values = TopicSettings.of(settings)

@@ -31,7 +31,14 @@ from streamkeep.mirror.operations.plans import (
     listed,
     partitions_in,
 )
-from streamkeep.mirror.operations.steps import admin_of, apply, for_each, offsets_of, with_retries
+from streamkeep.mirror.operations.steps import (
+    admin_of,
+    apply,
+    for_each,
+    offsets_of,
+    reaches_log_start,
+    with_retries,
+)
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
@@ -68,6 +75,9 @@ async def restore_backup(
     backup = await archive.find(name, at_ms=at_ms)
     names = plans.new_names(backup.info, topics, rename_to)
     report = RestoreReport(backup.info, warnings=list(backup.info.warnings))
+    if latest:
+        backup, grown = await backup.with_added_partitions(set(names.values()))
+        report.warnings += (plans.growth_warning(*each) for each in grown.items())
     restore = _Restore(client, backup, names, plans.link_name(backup.info, latest=latest), report)
     await restore.plan(latest=latest)
     if not topics and report.topics:
@@ -201,6 +211,13 @@ class _Restore:
                 if appender.end_offset < branches[each]:
                     raise BackupError(
                         f"{each} has lost restored records", advice="Delete the topic, and restore it again."
+                    )
+                start_offset = self._backup.partitions[self._source(each)].log_start_offset
+                if not await reaches_log_start(self._client, appender, start_offset):
+                    raise UnavailableError(
+                        f"{each} has not yet dropped the deleted records below offset {start_offset}",
+                        advice="The topics are still read-only. If this cluster is making a backup, wait for "
+                        "it. Then run the restore again.",
                     )
                 await appender.abort_open_transactions()
                 appender.skip_to(branches[each] + skip)

@@ -11,9 +11,11 @@ import pytest
 from streamctl.reports.health import ClusterState, problems
 from streamkeep import QueueConsumer
 from streamkeep.admin.admin import Admin
-from streamkeep.backup import BackupError, copy_backup, creating, verify_backup
+from streamkeep.backup import BackupError, copy_backup, creating, tiers, verify_backup
+from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
+from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 from tests.sim.backups.story import run_seed
 from tests.sim.backups.world import with_a_bucket
@@ -163,6 +165,41 @@ async def test_a_backup_that_cannot_finish_says_why_and_lets_records_be_deleted_
     await world.back_up()
     await world.restore()
     assert await world.west.values("t") == [[b"b"]]
+
+
+@with_a_bucket
+async def test_deleted_records_stay_deleted_in_a_tiered_topic_even_if_a_backup_is_being_made(world):
+    east = world.east
+    await world.create_topic("t", 1)
+    await east.write("t", [b"a", b"b", b"c"])
+    await world.back_up()
+    (await east.admin.delete_records({("t", 0): 2})).values_or_raise()
+    await world.back_up()
+    await world.restore(east, topics=["t"], rename_to="quiet")
+    await tiers.lease(east.client, LeaseBackupRequest(lease_id=bytes(range(16)), duration_ms=600_000))
+    with pytest.raises(UnavailableError, match="deleted records below offset 2"):
+        await world.restore(east, topics=["t"], rename_to="leased")
+    await tiers.lease(east.client, LeaseBackupRequest(lease_id=bytes(range(16))))
+    await world.restore(east, topics=["t"], rename_to="leased")
+    assert [await east.values(each) for each in ("quiet", "leased")] == [[[b"c"]], [[b"c"]]]
+
+
+@with_a_bucket
+async def test_the_latest_records_include_those_of_partitions_that_were_added_after_the_backup(world):
+    east = world.east
+    await world.create_topic("t", 1)
+    await east.write("t", [b"done", b"waiting"])
+    async with QueueConsumer(east.client, "t", queue="q") as queue:
+        await (await queue.take(1))[0].ack()
+    first = await world.back_up()
+    await east.admin.add_partitions("t", 3)
+    await east.write("t", [b"added"], partition=2)
+    await world.back_up()
+    report = await world.restore(name=first.name, latest=True)
+    assert "partitions were added to t" in report.warnings[0] and report.groups == ["q"]
+    assert await world.west.values("t") == [[b"done", b"waiting"], [], [b"added"]]
+    await world.restore(name=first.name, topics=["t"], rename_to="exact")
+    assert await world.west.values("exact") == [[b"done", b"waiting"]]
 
 
 @with_a_bucket

@@ -2,10 +2,15 @@
 
 from unittest.mock import patch
 
-from streamkeep.backup.tiers import describe_tier
+import pytest
+
+from streamkeep.backup.tiers import describe_tier, lease
+from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.points import PendingPoints
+from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from tests.sim.backups import tiered_mirrors
 from tests.sim.backups.world import with_a_bucket
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored
 from tests.support.waiting import eventually
 
 
@@ -26,3 +31,23 @@ async def test_a_mirror_uploads_before_it_has_reached_its_first_restore_point(wo
     with patch.object(PendingPoints, "pop_complete", return_value=None):
         world.start_link(world.config("t"))
         await eventually(has_uploaded, 20)
+
+
+@pytest.mark.parametrize("operation", [fail_over, switchover])
+@pytest.mark.parametrize("lease_ms", [4_500, 600_000])
+def test_a_promotion_applies_the_deletions_that_a_backup_has_delayed_or_warns_of_them(operation, lease_ms):
+    async def story(world):
+        await world.enable_tier(world.west)
+        world.link_settings = tiered_mirrors.TIERED
+        config, _ = await mirrored(world)
+        await world.east.write("t", [b"kept"])
+        await world.caught_up(config)
+        await lease(world.west.client, LeaseBackupRequest(lease_id=bytes(range(16)), duration_ms=lease_ms))
+        await world.east.admin.delete_records({("t", 0): 2})
+        await world.sleep(3)
+        report = await world.operate(operation, config)
+        is_warned = any("t-0 still has records below offset 2" in each for each in report.warnings)
+        assert is_warned == (lease_ms == 600_000)
+        assert is_warned or await world.west.values("t") == [[b"kept"], [b"old"]]
+
+    with_a_bucket(story)()

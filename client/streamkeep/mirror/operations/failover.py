@@ -19,7 +19,7 @@ from functools import partial
 from typing import NamedTuple
 
 from streamkeep.client import Client
-from streamkeep.mirror.appending import MirrorAppends
+from streamkeep.mirror.appending import Appender, MirrorAppends
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.checkpoints import epoch_at
 from streamkeep.mirror.config import check_link_name
@@ -39,10 +39,12 @@ from streamkeep.mirror.operations.steps import (
     apply,
     for_each,
     offsets_of,
+    reaches_log_start,
     silently,
     stored_state,
     with_retries,
 )
+from streamkeep.mirror.planning import is_tiered
 from streamkeep.mirror.points import point_of_partition
 from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
@@ -316,6 +318,28 @@ class Promotion:
         if records:
             await store(self._client, self._link, records)
 
+    async def apply_deletions(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
+        """Wait until the tiered mirrors start where their restore points do. `_close_logs` does this too."""
+        partitions = plans.partitions_in([each for each in promoting if is_tiered(each)])
+
+        async def delete(appends: MirrorAppends, each: TopicPartition) -> None:
+            topic = partitions[each]
+            point = point_of_partition(state.point_of(topic), topic, each.partition)
+            if point and point.log_start_offset:
+                with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
+                    await self._await_deletion(appender, each, point.log_start_offset)
+
+        if partitions:
+            async with aclosing(MirrorAppends(self._client)) as appends:
+                await for_each(self._client, partitions, partial(delete, appends))
+
+    async def _await_deletion(self, appender: Appender, partition: TopicPartition, offset: int) -> None:
+        if not await reaches_log_start(self._client, appender, offset):
+            self._report.warnings.append(
+                f"{partition} still has records below offset {offset}, which the source had deleted; "
+                "remove them with `streamctl records delete`"
+            )
+
     async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
         """Abort the open transactions in the just-truncated topics `cut`, and return the final log end
         offsets.
@@ -342,6 +366,7 @@ class Promotion:
                 if point := point_of_partition(state.point_of(topic), topic, each.partition):
                     # The link may have been stopped before it passed on the point's deletions.
                     appender.set_limits(log_start_offset=point.log_start_offset)
+                    await self._await_deletion(appender, each, point.log_start_offset)
                 appender.skip_to(
                     plans.first_new_offset(branches[each], used[each.topic][each.partition], skip)
                 )

@@ -14,6 +14,7 @@ from streamkeep.admin.admin import Admin
 from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
+from streamkeep.mirror.appending import Appender
 from streamkeep.mirror.catalog import describe_topics
 from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, ends_of, listed, partitions_in
 from streamkeep.mirror.state import LinkState, read_state, state_name
@@ -37,6 +38,7 @@ TRANSACTION_WAIT_S: Final = 10.0
 are then aborted.
 """
 POLL_S: Final = 0.05
+LOG_START_WAIT_S: Final = 3.0
 LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 
 Progress = Callable[[str], None]
@@ -100,6 +102,21 @@ async def offsets_of(
     """
     found = await admin_of(client).list_offsets(dict.fromkeys(partitions, question), isolation=isolation)
     return {each: answer.offset for each, answer in found.values_or_raise().items()}
+
+
+async def reaches_log_start(client: Client, appender: Appender, offset: int) -> bool:
+    """Have a mirror delete its records below `offset`, and return whether it did so within a short wait.
+
+    A tiered partition's start moves only when the quorum commits it, which a backup's lease prevents. Its
+    leader forgets the request when the topic's state changes.
+    """
+    deadline_s = client.clock.monotonic() + LOG_START_WAIT_S
+    while (await appender.flush()).log_start_offset < min(offset, appender.end_offset):
+        if client.clock.monotonic() > deadline_s:
+            return False
+        await client.clock.sleep(POLL_S)
+        appender.set_limits(log_start_offset=offset)
+    return True
 
 
 async def namesakes(client: Client, topics: Iterable[TopicInfo]) -> dict[str, TopicInfo]:
