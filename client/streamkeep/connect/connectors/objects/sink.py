@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from obstore.exceptions import AlreadyExistsError, BaseError
@@ -15,6 +14,10 @@ from streamkeep.connect import Secret, Unavailable
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.partitioned_sink import Destination, PartitionedSink
 from streamkeep_common.seams.buckets.library import cause_of, open_store
+from streamkeep_common.seams.buckets.threads import RequestThreads
+from streamkeep_common.seams.real.workers import RealWorkers
+
+T = TypeVar("T")
 
 _FILE_OPTIONS = ("_file", "_path", "service_account", "application_credentials")
 _SCHEMES = ("s3", "gs", "az", "abfs", "abfss")
@@ -73,32 +76,37 @@ class Bucket:
 
     async def check(self) -> None:
         """Verify that the bucket exists and the credentials are valid, by listing the prefix."""
-        with self._errors("list"):
-            await anext(self._store.list(chunk_size=1), None)
+        await self._request("list", lambda: next(iter(self._store.list(chunk_size=1)), None))
 
     async def create(self, name: str, data: bytes) -> None:
         """Write an object, unless it exists."""
-        with self._errors("write to"):
+
+        def put() -> None:
             try:
-                await self._store.put_async(
+                self._store.put(
                     name, data, mode="create" if self._is_conditional else "overwrite", use_multipart=False
                 )
             except AlreadyExistsError:
                 # The library also reports 409 Conflict this way, which does not mean that the object exists.
-                await self._store.head_async(name)
+                self._store.head(name)
+
+        await self._request("write to", put)
 
     async def names_in(self, folder: str) -> list[str]:
         """Return the names of the objects in a folder."""
-        with self._errors("list"):
-            listing = await self._store.list_with_delimiter_async(folder)
+        listing = await self._request("list", lambda: self._store.list_with_delimiter(folder))
         return [each["path"].rpartition("/")[2] for each in listing["objects"]]
 
-    @contextmanager
-    def _errors(self, action: str) -> Iterator[None]:
+    async def _request(self, action: str, request: Callable[[], T]) -> T:
+        # The library's asynchronous calls abort the process if the interpreter exits as one completes, and
+        # with `asyncio.to_thread` a hung request would keep it from exiting.
+        threads = RequestThreads(RealWorkers(), limit=1)
         try:
-            yield
+            return await threads.run(request)
         except (BaseError, OSError) as error:
             raise Unavailable(f"cannot {action} {self._url}: {_cause(error)}") from None
+        finally:
+            await threads.close()
 
 
 def _cause(error: Exception) -> str:
