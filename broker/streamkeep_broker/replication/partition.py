@@ -540,6 +540,10 @@ class Partition:
         The log start offset never moves back.
         """
         self.advance_log_start(self.check_deletion(before_offset))
+        self.store_log_start()
+
+    def store_log_start(self) -> None:
+        """Make the log start offset durable soon, instead of at the next regular checkpoint."""
         self._logs.store_log_start(self.log)
 
     def check_deletion(self, before_offset: int) -> int:

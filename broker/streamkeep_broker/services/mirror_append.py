@@ -14,6 +14,7 @@ import math
 from dataclasses import dataclass
 
 from streamkeep_broker.mirroring.frames import abort_markers, empty_frames, restamped
+from streamkeep_broker.replication.leading.deletions import PendingDeletion
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.partition import Partition
@@ -130,7 +131,34 @@ class PendingResult(PendingAppend):
         self.end_offset = subscription.partition.log.log_end_offset
 
     def done(self) -> None:
-        self.subscription.stream.answer(self)
+        partition = self.subscription.partition
+        if self.error is None and _must_store_start(partition):
+            partition.store_log_start()
+            self.subscription.leadership.wait_for_log_start(
+                PendingStart(self), partition.log.log_start_offset
+            )
+        else:
+            self.subscription.stream.answer(self)
+
+
+class PendingStart(PendingDeletion):
+    """Holds back a result until every in-sync replica has stored the log start offset."""
+
+    def __init__(self, result: PendingResult) -> None:
+        self._result = result
+
+    def done(self, error: StreamkeepError | None) -> None:
+        self._result.error = error
+        self._result.subscription.stream.answer(self._result)
+
+
+def _must_store_start(partition: Partition) -> bool:
+    """Return whether the mirror is being promoted, so that no link would repeat a deletion after a crash.
+
+    The start of a tiered partition is stored by the quorum instead.
+    """
+    is_promoting = partition.mirror is not None and partition.mirror.record.state == TOPIC_PROMOTING
+    return is_promoting and partition.log.tiered is None and partition.log.log_start_offset > 0
 
 
 class MirrorStream:

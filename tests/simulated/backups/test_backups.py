@@ -185,6 +185,19 @@ async def test_deleted_records_stay_deleted_in_a_tiered_topic_even_if_a_backup_i
 
 
 @with_a_bucket
+async def test_deleted_records_stay_deleted_if_the_power_fails_just_after_a_restore(world):
+    await world.create_topic("t", 1)
+    await world.east.write("t", [b"a", b"b", b"c"])
+    await world.back_up()
+    (await world.east.admin.delete_records({("t", 0): 2})).values_or_raise()
+    await world.back_up()
+    await world.restore()
+    world.west.cluster.brokers[1].cut_power()
+    await world.west.cluster.start_broker(1)
+    assert await world.west.values("t") == [[b"c"]]
+
+
+@with_a_bucket
 async def test_the_latest_records_include_those_of_partitions_that_were_added_after_the_backup(world):
     east = world.east
     await world.create_topic("t", 1)

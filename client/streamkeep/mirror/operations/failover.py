@@ -44,7 +44,6 @@ from streamkeep.mirror.operations.steps import (
     stored_state,
     with_retries,
 )
-from streamkeep.mirror.planning import is_tiered
 from streamkeep.mirror.points import point_of_partition
 from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
@@ -320,7 +319,7 @@ class Promotion:
 
     async def apply_deletions(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
         """Wait until the tiered mirrors start where their restore points do. `_close_logs` does this too."""
-        partitions = plans.partitions_in([each for each in promoting if is_tiered(each)])
+        partitions = plans.partitions_in([each for each in promoting if each.is_tiered])
 
         async def delete(appends: MirrorAppends, each: TopicPartition) -> None:
             topic = partitions[each]
