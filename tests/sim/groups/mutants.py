@@ -109,6 +109,7 @@ MUTANTS = (
         "offsets expire by a clock that is ahead",
         by_the_wall_clock("expiry_time_ms"),
         in_the_simulated_group,
+        first_seed=3,
     ),
     Mutant(
         "stamps-by-wall-clock",
@@ -121,7 +122,7 @@ MUTANTS = (
         "a partition is handed over before its last reader has let go of it",
         hand_over_before_release,
         in_the_simulated_group,
-        first_seed=159,
+        first_seed=193,
     ),
     Mutant(
         "commit-of-old-epoch",

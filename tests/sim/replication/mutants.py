@@ -163,7 +163,7 @@ MUTANTS = (
         "a replica that is neither in sync nor eligible is elected",
         elect_outside_the_isr,
         in_the_simulated_cluster,
-        first_seed=10,
+        first_seed=15,
     ),
     Mutant(
         "truncate-to-watermark",

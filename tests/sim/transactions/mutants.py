@@ -91,7 +91,7 @@ MUTANTS = (
         "ids-by-wall-clock",
         "transactional ids expire by a clock that is ahead",
         ids_expire_by_the_wall_clock,
-        in_the_simulated_transactions,
+        staged(races.clock_is_ahead_at_expiry),
     ),
     Mutant(
         "marker-of-any-epoch",

@@ -1,9 +1,11 @@
-"""Two races that random faults seldom hit, staged step by step and checked by the same ledger."""
+"""Races that random faults seldom hit, staged step by step and checked by the same invariants."""
 
 import asyncio
 
 from streamkeep import TopicPartition
+from streamkeep_broker.transactions.host import EXPIRY_S
 from streamkeep_common.methods import WRITE_MARKERS
+from tests.sim.groups.idle import WRONG_BY_MS, IdleState
 from tests.support.transaction_history.ledger import COMMITTED, IN_DOUBT, ORDERS, TransactionLedger
 
 BROKERS = 3
@@ -48,6 +50,15 @@ async def host_dies_with_its_decision(stage):
     await transaction.commit()
     attempt.state = COMMITTED
     await _settle(stage, ledger)
+
+
+async def clock_is_ahead_at_expiry(stage):
+    """The host's clock is ahead by more than the ids' expiration time when it looks for expired ones."""
+    idle = IdleState(stage.client, stage.admin, PARTITIONS[0])
+    await idle.add_transactional_ids()
+    stage.cluster.brokers[await stage.host()].machine.clock.jump(WRONG_BY_MS)
+    await stage.sleep(EXPIRY_S + 1)
+    await idle.check()
 
 
 async def _start(stage):

@@ -16,6 +16,8 @@ def test_transactions_take_effect_whole_and_once_or_not_at_all(seed):
     assert run_seed(seed).counts["transaction committed"]
 
 
-@pytest.mark.parametrize("race", [races.marker_arrives_again, races.host_dies_with_its_decision])
+@pytest.mark.parametrize(
+    "race", [races.marker_arrives_again, races.host_dies_with_its_decision, races.clock_is_ahead_at_expiry]
+)
 def test_a_transaction_has_one_outcome_when(race):
     play(race, brokers=races.BROKERS)
