@@ -217,7 +217,7 @@ def hunt(mutant: Mutant, first: int, count: int) -> bool:
             if broken:
                 elapsed_s = time.monotonic() - began  # noqa: TID251
                 print(f"{mutant.name}: caught by seed {seed} in {elapsed_s:.1f} s ({mutant.mistake})")
-                print(f"    {mutant.look.__name__}: {broken}", flush=True)
+                print(f"    {broken}", flush=True)
                 return True
     print(f"{mutant.name}: SURVIVED {count} seeds from {first} ({mutant.mistake})")
     for stumble in stumbles[:5]:

@@ -54,14 +54,14 @@ def keep_no_reserve():
 
 MUTANTS = (
     Mutant(
-        "restore-unnoticed", "metadata may go back in time", accept_any_history, in_restores, first_seed=1
+        "restore-unnoticed", "metadata may go back in time", accept_any_history, in_restores, first_seed=7
     ),
     Mutant(
         "restore-outgrown",
         "a restored log passes once it is long enough",
         compare_only_lengths,
         in_restores,
-        first_seed=5,
+        first_seed=27,
     ),
     Mutant(
         "recovery-deletes",

@@ -104,6 +104,7 @@ MUTANTS = (
         "offsets count before their commit marker",
         offsets_before_the_marker,
         in_the_simulated_transactions,
+        first_seed=2,
     ),
     Mutant(
         "dedup-after-abort",
