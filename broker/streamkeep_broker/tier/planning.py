@@ -47,7 +47,7 @@ def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
     ready = [
         each for each in log.sealed_segments() if each is not log.segments[-1] and each.next_offset <= limit
     ]
-    if pointer.is_backup_only and _must_start_over(log, pointer, ready):
+    if _must_start_over(log, pointer, ready):
         start_offset = log.log_start_offset
         return Plan(
             start_offset, [each for each in ready if each.next_offset > start_offset], starts_over=True
@@ -60,8 +60,11 @@ def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
 
 
 def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment]) -> bool:
-    """Return whether the backup of a compacted log must be replaced by a copy of the whole log."""
+    """Return whether what is in the bucket must be replaced by a copy of the whole log."""
     end_offset = ready[-1].next_offset if ready else 0
+    if not pointer.is_backup_only:
+        # A deletion can overtake the first pointer, which a backup's lease then keeps from following it.
+        return pointer.start_offset == pointer.end_offset < log.log_start_offset < end_offset
     if contradicts(log, pointer):
         return True
     if end_offset <= log.log_start_offset or end_offset < pointer.end_offset:

@@ -30,6 +30,8 @@ STALE_MANIFEST_S = 30.0
 """How long a manifest may list deleted objects before it is rewritten, unless the delete delay is shorter."""
 FIRST_RETRY_S = 0.5
 LAST_RETRY_S = 15.0
+LEASED_RETRY_S = 1.0
+"""The longest wait between attempts while a backup is waiting for uploads."""
 
 _logger = logging.getLogger(__name__)
 
@@ -130,7 +132,8 @@ class Uploader:
             if not leading.failures and tier.leading() is leading:
                 _logger.warning("could not upload %s, will retry: %s", tier.log.name, error)
             leading.problem = str(error)
-            wait_s = min(FIRST_RETRY_S * 2 ** min(leading.failures, 10), LAST_RETRY_S)
+            longest_s = LEASED_RETRY_S if tier.is_leased else LAST_RETRY_S
+            wait_s = min(FIRST_RETRY_S * 2 ** min(leading.failures, 10), longest_s)
             leading.retry_at_s = self.clock.monotonic() + wait_s * self.rng.uniform(0.5, 1.0)
             leading.failures += 1
         else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from streamkeep_common.errors import InvalidReplicationFactorError, UnavailableError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.settings import COMPACT
@@ -45,14 +46,21 @@ def create_internal_topic(
 ) -> Decision[None]:
     """Create an internal topic if it does not exist.
 
-    Raises UnsupportedFeatureError if the cluster's feature level is too low for that topic.
+    Raises UnsupportedFeatureError if the cluster's feature level is too low for that topic, and the retriable
+    UnavailableError if no broker can host it now.
     """
     check_level(image, INTERNAL_TOPIC_LEVELS[name], _NEEDED_BY[name])
     draft = Draft(image)
     if image.topic(name) is None:
         partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
         new = NewTopic(name=name, partitions=partitions, settings=INTERNAL_SETTINGS)
-        create_topic(draft, new, chosen_id, defaults, internal=True)
+        try:
+            create_topic(draft, new, chosen_id, defaults, internal=True)
+        except InvalidReplicationFactorError as error:
+            raise UnavailableError(
+                f"{name} cannot be created: {error.message}",
+                advice="Check the brokers with `streamctl cluster health`.",
+            ) from None
     return draft.decide(None)
 
 
