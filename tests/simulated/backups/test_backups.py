@@ -12,6 +12,7 @@ from streamctl.reports.health import ClusterState, problems
 from streamkeep import QueueConsumer
 from streamkeep.admin.admin import Admin
 from streamkeep.backup import BackupError, copy_backup, creating, tiers, verify_backup
+from streamkeep_broker.tier import pointers
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
@@ -194,6 +195,27 @@ async def test_deleted_records_stay_deleted_if_the_power_fails_just_after_a_rest
     await world.restore()
     world.west.cluster.brokers[1].cut_power()
     await world.west.cluster.start_broker(1)
+    assert await world.west.values("t") == [[b"c"]]
+
+
+@with_a_bucket
+async def test_a_backup_completes_if_a_deletion_has_overtaken_the_first_pointer(world):
+    east, change_of = world.east, pointers.Pointers._change
+
+    def overtaken(self, tier, leading):
+        change = change_of(self, tier, leading)
+        if change is not None and not tier.has_pointer:
+            change.start_offset = 1
+        return change
+
+    await world.create_topic("t", 1, tier="off")
+    await east.write("t", [b"a", b"b", b"c"])
+    (await east.admin.delete_records({("t", 0): 2})).values_or_raise()
+    await tiers.lease(east.client, LeaseBackupRequest(lease_id=bytes(range(16)), duration_ms=600_000))
+    with patch.object(pointers.Pointers, "_change", overtaken):
+        await east.admin.alter_topic_settings("t", set={"tier": "on"})
+        await world.back_up(wait_s=10)
+    await world.restore()
     assert await world.west.values("t") == [[b"c"]]
 
 

@@ -7,7 +7,13 @@ from typing import Any
 
 import pytest
 
-from streamkeep_common.errors import InternalTopicError, TopicExistsError, UnsupportedFeatureError, from_proto
+from streamkeep_common.errors import (
+    InternalTopicError,
+    TopicExistsError,
+    UnavailableError,
+    UnsupportedFeatureError,
+    from_proto,
+)
 from streamkeep_common.image import ClusterImage, apply
 from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_coordinator.metadata import Decision
@@ -123,6 +129,11 @@ def test_transactions_below_their_level_name_the_command_that_helps() -> None:
         create_internal_topic(
             cluster(1), name=TRANSACTIONS_TOPIC, chosen_id=b"i" * 16, defaults=TopicDefaults()
         )
+
+
+def test_without_a_live_broker_the_caller_is_told_to_retry() -> None:
+    with pytest.raises(UnavailableError, match="at least one live broker"):
+        with_offsets_topic(cluster(0))
 
 
 def test_it_gets_more_replicas_when_more_brokers_have_joined() -> None:
