@@ -16,7 +16,7 @@ from tests.acceptance.replication.status import all_in_sync, partition_of, topic
 from tests.integration.replication.feed import TOPIC, Feed, read_all
 from tests.support.processes.cluster import Cluster
 from tests.support.processes.links import Links
-from tests.support.waiting import DEADLINE_S, growing_timeouts
+from tests.support.waiting import DEADLINE_S, growing_timeouts, until
 
 pytestmark = pytest.mark.process
 
@@ -149,6 +149,8 @@ async def test_when_all_disks_are_full_retention_frees_them_and_writes_go_on(tmp
         Admin(cluster.bootstrap) as admin,
     ):
         await admin.create_topic(TOPIC, partitions=1, settings={"segment_bytes": "65536"})
+        # A disk that shrinks before it has its journal gets none, and would not fill up with the others.
+        await until(lambda: all((cluster.data_dir(each) / "journal").exists() for each in cluster.brokers))
         for broker in cluster.brokers:
             cluster.disk(broker).shrink(DISK_BYTES)
         async with Feed(cluster.bootstrap, size_bytes=2_000) as feed:
