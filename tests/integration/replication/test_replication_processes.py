@@ -143,13 +143,14 @@ async def test_a_full_or_hanging_disk_loses_its_leaders_and_writes_go_on(tmp_pat
 
 
 async def test_when_all_disks_are_full_retention_frees_them_and_writes_go_on(tmp_path: Path) -> None:
+    flags = {"retention-check-ms": "200", "journal-bytes": "64KiB"}
     async with (
         asyncio.timeout(DEADLINE_S),
-        Cluster(tmp_path, brokers=3, disk_faults=True, broker_flags={"retention-check-ms": "200"}) as cluster,
+        Cluster(tmp_path, brokers=3, disk_faults=True, broker_flags=flags) as cluster,
         Admin(cluster.bootstrap) as admin,
     ):
         await admin.create_topic(TOPIC, partitions=1, settings={"segment_bytes": "65536"})
-        # A disk that shrinks before it has its journal gets none, and would not fill up with the others.
+        # The disks fill up together only if each has its journal.
         await until(lambda: all((cluster.data_dir(each) / "journal").exists() for each in cluster.brokers))
         for broker in cluster.brokers:
             cluster.disk(broker).shrink(DISK_BYTES)
