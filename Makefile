@@ -78,7 +78,7 @@ trial: $(NAME) ## Run a long trial (NAME)
 	@test -n "$(NAME)" || { echo 'usage: make trial NAME=...; `make help` lists the names'; exit 2; }
 
 # WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs,
-# mirroring, backups, registry, restores or full-disks. Without it, the worlds share the seeds.
+# mirroring, backups, registry, restores, tiers or full-disks. Without it, the worlds share the seeds.
 sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one SEED
 	@$(BIN)/python -m tests.sim $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 
