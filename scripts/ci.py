@@ -57,7 +57,8 @@ STEPS = (
     Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS}", ("processes",)),
     Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),
     Step("kafka-tools", "make kafka-tools", ("bucket",)),
-    Step("kubernetes", "make kubernetes", ("kafka-tools", "image")),
+    Step("benchmarks", "make trial NAME=benchmarks", ("kafka-tools",)),
+    Step("kubernetes", "make kubernetes", ("benchmarks", "image")),
 )
 
 

@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds
+	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds benchmarks
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -93,6 +93,10 @@ floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that 
 
 installation: setup ## Install from a wheel and from a Git URL outside the checkout, and use both
 	tests/acceptance/installation.sh
+
+benchmarks: setup ## Streamkeep's side of every benchmark at a tiny size; needs java, mvn, micromamba and ip
+	tests/connectors/servers.sh
+	$(BIN)/pytest -n auto --dist worksteal -q --durations 5 tests/bench/tiny_trial.py
 
 pinned-seeds: setup ## Seeds of the replication world that once failed
 	$(BIN)/pytest -n auto -q tests/acceptance/pinned_seeds_trial.py

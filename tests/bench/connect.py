@@ -11,6 +11,9 @@ from streamkeep.testing import Cluster
 from tests.support.cli.connect import Operator, wait_until, worker_pid
 
 IDLE_S = 5
+PAIRS = 50
+"""Of a source and a sink."""
+SIGNALS = ("SIGKILL", "SIGKILL", "SIGKILL", "SIGTERM", "SIGSTOP")
 
 
 def memory(pid):
@@ -29,7 +32,7 @@ def idle(cluster, operator):
     operator("apply", operator.file("own", "Counter", {"topic": topic, "count": 1}))
     (task,) = operator.wait_for("running")
     print(f"a worker alone: {memory(worker.pid)}\na task's own process: {memory(task['pid'])}")
-    for number in range(50):
+    for number in range(PAIRS):
         source = operator.file(f"in{number}", "Counter", {"topic": topic, "count": 1}, process="shared")
         sink = operator.file(
             f"out{number}", "Appender", {"folder": operator.home}, topics=[topic], process="shared"
@@ -40,7 +43,7 @@ def idle(cluster, operator):
     before_s = processor_s(worker.pid)
     time.sleep(IDLE_S)
     load = (processor_s(worker.pid) - before_s) / IDLE_S
-    print(f"a worker with 100 idle shared connectors: {memory(worker.pid)}, {load:.0%} of a core")
+    print(f"a worker with {2 * PAIRS} idle shared connectors: {memory(worker.pid)}, {load:.0%} of a core")
 
 
 def longest_pause_s(cluster, topic, fault):
@@ -55,7 +58,7 @@ def longest_pause_s(cluster, topic, fault):
 def failover(cluster, operator):
     topic, workers = cluster.topic(), [operator.start("worker")]
     operator("apply", operator.file("ticks", "Counter", {"topic": topic, "pause_s": 0.01}))
-    for number in (signal.SIGKILL, signal.SIGKILL, signal.SIGKILL, signal.SIGTERM, signal.SIGSTOP):
+    for number in (signal.Signals[name] for name in SIGNALS):
         (task,) = operator.wait_for("running")
         workers.append(operator.start("worker"))
         wait_until(lambda: operator.log.count("has joined") == len(workers))

@@ -16,6 +16,7 @@ from tests.connectors.connector_process import ConnectorProcess
 from tests.connectors.postgres_server import PostgresServer
 
 ROWS = 200_000
+TIMED_INSERTS = 1_000
 TOPIC = "bench.public.orders"
 ORDERS = (
     "create table orders (id bigserial primary key, customer int, total numeric, note text, at timestamptz)"
@@ -49,7 +50,7 @@ async def stream_rate(db, consumer, per_transaction):
     return ROWS / (perf_counter() - began_s)
 
 
-async def latencies_ms(db, consumer, count=1000, rate=200):
+async def latencies_ms(db, consumer, count, rate=200):
     sent, arrived = [], []
 
     async def write():
@@ -99,7 +100,7 @@ async def measure(db, cluster, folder):
         print(f"{what:40}{rate:9,.0f} rows/s  {rate / peer:.2f} x pg_recvlogical", flush=True)
 
     async def show_latency(what):
-        percentiles = statistics.quantiles(await latencies_ms(db, consumer), n=100)
+        percentiles = statistics.quantiles(await latencies_ms(db, consumer, TIMED_INSERTS), n=100)
         print(f"{what:40}p50 {percentiles[49]:.1f} ms, p99 {percentiles[98]:.1f} ms", flush=True)
 
     show("pg_recvlogical", peer)

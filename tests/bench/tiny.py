@@ -3,68 +3,139 @@
 python -m tests.bench.tiny NAME FOLDER
 """
 
+import asyncio
 import importlib
 import sys
+from contextlib import closing, contextmanager
 from pathlib import Path
 
-from tests.bench import report, rounds
 from tests.bench.driver import Driver
 from tests.bench.peers.streamkeep import Streamkeep
+from tests.support.tables import JANUARY
 
 SIZES = {
-    "authorizer": ("", {"TURNS": {1: 20, 2_000: 4}}),
-    "blocking": ("--rounds 1 --records 2000", {}),
-    "compaction": ("1", {"UPDATES": 20_000, "KEYS": 100, "REST_S": 2}),
-    "console": ("", {"TOPICS": 100, "GROUPS": 10, "ROUNDS": 1}),
-    "fleet": ("--rates 100 --seconds 1 --peers none", {"WARM_S": 1}),
-    "groups": (
+    "bench.authorizer": ("", {"TURNS": {1: 20, 2_000: 4}}),
+    "bench.blocking": ("--rounds 1 --records 2000", {}),
+    "bench.compaction": ("1", {"UPDATES": 20_000, "KEYS": 100, "REST_S": 2}),
+    "bench.connect": ("", {"PAIRS": 1, "IDLE_S": 0.1, "SIGNALS": ("SIGKILL",)}),
+    "bench.console": ("", {"TOPICS": 100, "GROUPS": 10, "ROUNDS": 1}),
+    "bench.fleet": ("--rates 100 --seconds 1 --peers none", {"WARM_S": 1}),
+    "bench.flushes": ("--requests 10 --peers none", {"SIZES": (1, 4)}),
+    "bench.groups": (
         "--without-kafka",
         {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000, "IDLE_GROUPS": 1, "IDLE_S": 0.1},
     ),
-    "lockstep": ("--rounds 1 --peers none", {"PARTITIONS": 32, "REQUESTS": {1: 6, 32: 6}}),
-    "metadata_rate": ("1", {}),
-    "metadata_scale": ("100 10", {"RECORDS": 20}),
-    "pipes": ("--rounds 1 --lines 1000 --peers none", {"NODES": 1}),
-    "scale.__main__": ("--size 0.002 groups", {}),
-    "tables": ("--rounds 1", {"LARGE_BYTES": 1}),
-    "tls": ("--brokers 1 --rounds 1 --records 2000", {}),
+    "bench.kafka_protocol": ("", {"LATENCY_S": 0.1, "IDLE_PARTITIONS": 2, "IDLE_S": 0.1}),
+    "bench.lockstep": ("--rounds 1 --peers none", {"PARTITIONS": 32, "REQUESTS": {1: 6, 32: 6}}),
+    "bench.metadata_rate": ("1", {}),
+    "bench.metadata_scale": ("100 10", {"RECORDS": 20}),
+    "bench.mirroring.__main__": ("", {"WARM_UP_S": 0, "COPY_S": 0.2, "LAG_WARM_UP_S": 0.1}),
+    "bench.pipes": ("--rounds 1 --lines 1000 --peers none", {"NODES": 1}),
+    "bench.postgres": ("", {"ROWS": 20_000, "TIMED_INSERTS": 20}),
+    "bench.queues": ("--jobs 10000 --rounds 1 --peers none", {}),
+    "bench.registry": ("", {}),
+    "bench.rounds": ("", {}),
+    "bench.scale.__main__": ("--size 0.002 groups", {}),
+    "bench.streams.__main__": ("--rounds 1 --peers none", {"OURS": ["memory", "exactly_once-key_by"]}),
+    "bench.tables": ("--rounds 1", {"LARGE_BYTES": 1}),
+    "bench.tier": ("--mib 8 --large-mib 12 --rounds 1", {}),
+    "bench.tls": ("--brokers 1 --rounds 1 --records 2000", {}),
+    "bench.transactions": ("", {"PRODUCERS": 2}),
+    "acceptance.memory": ("", {"NODES": 1, "PARTITIONS": 2, "CLIENTS": 2, "FLOOD_S": 0.2}),
+    "acceptance.replication.catch_up": ("20", {"BEFORE_S": 3.0}),
 }
-"""For each module, its arguments, and the constants that are replaced."""
-NAMES = ("records", *SIZES)
-COSTLY = ("fleet", "groups")
-"""Even so, these take too much CPU time for CI."""
+"""For each module of `tests`, its arguments, and the constants that are replaced."""
 
 
-def records(folder):
-    """The default benchmark always starts Kafka, so its parts are called one by one."""
-    ours = Streamkeep(folder)
+@contextmanager
+def started(folder, nodes=1, **options):
+    ours = Streamkeep(folder, nodes, **options)
     try:
         ours.start()
-        driver = Driver(ours.python, "drive_streamkeep.py", ours.bootstrap, replicas=1)
-        one = rounds.Round(driver, 0, share=0.001)
-        producing, consuming = (
-            [rate.ours for rate in report.RATES[1] if rate.operation == each]
-            for each in ("produce", "consume")
-        )
-        print(dict(one.rates(producing, consuming)), dict(one.latencies({"sync": {}, "paced": {}})))
-        driver.close()
+        yield ours
     finally:
         ours.stop()
 
 
+def records(module, folder):
+    from tests.bench.report import RATES
+
+    with started(folder) as ours:
+        driver = Driver(ours.python, "drive_streamkeep.py", ours.bootstrap, replicas=1)
+        one = module.Round(driver, 0, share=0.001)
+        producing, consuming = (
+            [rate.ours for rate in RATES[1] if rate.operation == each] for each in ("produce", "consume")
+        )
+        print(dict(one.rates(producing, consuming)), dict(one.latencies({"sync": {}, "paced": {}})))
+        driver.close()
+
+
+def transactions(module, folder):
+    with started(folder, nodes=3) as ours:
+        driver = Driver(ours.python, "transact_streamkeep.py", ours.bootstrap, replicas=3)
+        print(driver.run(name="tx", transactions=2, each=100, size=module.SIZE))
+        driver.close()
+        print(asyncio.run(module.open_transactions_mib(ours)), asyncio.run(module.host_death_s(ours)))
+
+
+def kafka_protocol(module, folder):
+    module.KAFKA.fetch()
+    with started(folder, kafka=True) as ours:
+        system = module.System("Streamkeep", ours.kafka_bootstrap, ours.pids("broker"), ours.bootstrap)
+        workloads = module.Workloads(system, replicas=1)
+        workloads.throughput(1_000)
+        workloads.single_records()
+        workloads.native_latency()
+        workloads.idle_consumer()
+    module.report([system])
+
+
+def registry(module, _folder):
+    with module.servers.new_trial("registry-tiny") as trial:
+        print(module.measure(trial, module.servers.launch_ours, "streamkeep", schemas=8, lookups=8))
+
+
+def streams(module, _folder):
+    sys.argv += ["--file", str(JANUARY)]
+    module.main()
+
+
+def mirroring(module, folder):
+    """The rate for the lag is fixed, because so short a copy may show none."""
+
+    async def measure(distance):
+        async with module.started(folder, distance, nodes=1) as bench:
+            await bench.create_topics()
+            print(await bench.load("transact", module.TRANSACTIONS, 2))
+            print(await bench.measure_round_trip_s(module.ROUND_TRIP_S))
+            await bench.load("fill", module.BACKLOG, 200)
+            print(await bench.throughput_mb(200), await bench.lags_s(rate_mb=1, seconds=1))
+
+    with closing(module.Distance()) as distance:
+        asyncio.run(measure(distance))
+
+
+IN_PARTS = {
+    "bench.kafka_protocol": kafka_protocol,
+    "bench.mirroring.__main__": mirroring,
+    "bench.registry": registry,
+    "bench.rounds": records,
+    "bench.streams.__main__": streams,
+    "bench.transactions": transactions,
+}
+"""These run instead of a module's `main`, which would start a peer or take too long."""
+
+
 def main(name, folder):
-    if name == "records":
-        records(folder)
-        return
-    module = importlib.import_module(f"tests.bench.{name}")
+    module = importlib.import_module(f"tests.{name}")
     arguments, constants = SIZES[name]
     work = {"WORK": folder} if hasattr(module, "WORK") else {}
     for constant, value in (constants | work).items():
         assert hasattr(module, constant), f"{name} has no {constant}"
         setattr(module, constant, value)
     sys.argv[1:] = arguments.split()
-    module.main()  # It returns whether its ratios were met, which is chance at this size.
+    return IN_PARTS[name](module, folder) if name in IN_PARTS else module.main()
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]))
+    sys.exit(main(sys.argv[1], Path(sys.argv[2])))
