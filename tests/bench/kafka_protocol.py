@@ -266,7 +266,7 @@ def report(systems: list[System]) -> None:
         for system in systems:
             values = system.figures[figure]
             cell = f"{statistics.median(values):.4g} ({min(values):.4g}-{max(values):.4g})" if values else ""
-            if system is not systems[0] and theirs and statistics.median(theirs):
+            if system is not systems[0] and values and theirs and statistics.median(theirs):
                 cell += f" {statistics.median(values) / statistics.median(theirs):5.2f}x"
             cells.append(f"{cell:>32}")
         print(f"{title:42}{''.join(cells)}")
