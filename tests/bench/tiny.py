@@ -38,7 +38,7 @@ SIZES = {
     "bench.scale.__main__": ("--size 0.002 groups", {}),
     "bench.streams.__main__": ("--rounds 1 --peers none", {"OURS": ["memory", "exactly_once-key_by"]}),
     "bench.tables": ("--rounds 1", {"LARGE_BYTES": 1}),
-    "bench.tier": ("--mib 8 --large-mib 12 --rounds 1", {}),
+    "bench.tier": ("", {}),
     "bench.tls": ("--brokers 1 --rounds 1 --records 2000", {}),
     "bench.transactions": ("", {"PRODUCERS": 2}),
     "acceptance.memory": ("", {"NODES": 1, "PARTITIONS": 2, "CLIENTS": 2, "FLOOD_S": 0.2}),
@@ -100,6 +100,12 @@ def streams(module, _folder):
     module.main()
 
 
+def tier(module, folder):
+    """The whole benchmark starts seven clusters."""
+    asyncio.run(module.reading_and_memory(folder / "reading", 8, 12))
+    print(asyncio.run(module.catching_up(folder / "catching-up", 8, tier=True)))
+
+
 def mirroring(module, folder):
     """The rate for the lag is fixed, because so short a copy may show none."""
 
@@ -121,6 +127,7 @@ IN_PARTS = {
     "bench.registry": registry,
     "bench.rounds": records,
     "bench.streams.__main__": streams,
+    "bench.tier": tier,
     "bench.transactions": transactions,
 }
 """These run instead of a module's `main`, which would start a peer or take too long."""
