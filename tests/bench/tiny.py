@@ -87,7 +87,7 @@ def kafka_protocol(module, folder):
         workloads.single_records()
         workloads.native_latency()
         workloads.idle_consumer()
-    module.report([system])
+    module.report([system, module.System("with empty cells", "", [])])
 
 
 def registry(module, _folder):
