@@ -167,8 +167,8 @@ def upgrade(invocation: Invocation, /, *, level: int | None, dry_run: bool) -> N
     """Raise the feature level, once every process runs the new version.
 
     This cannot be undone: afterwards, the cluster may write data that the previous version cannot read.
-    Without --level, it names the processes that still run an older version, and fails if they keep it from
-    raising the level at all.
+    Without --level, it names the processes that run an older version than streamctl or another process, and
+    fails if they keep it from raising the level at all.
     """
     from streamctl.connection import ask
 
@@ -184,8 +184,10 @@ def upgrade(invocation: Invocation, /, *, level: int | None, dry_run: bool) -> N
 
 
 def _outdated(found: DescribeFeaturesResponse) -> str:
-    """Name the processes that support fewer levels than others do, or return "" if there are none."""
-    newest = max((each.max_level for each in found.processes), default=0)
+    """Name the processes that support fewer levels than others or streamctl do, or return "" if none does."""
+    from streamkeep_common.image.features import MAX_FEATURE_LEVEL
+
+    newest = max([MAX_FEATURE_LEVEL, *(each.max_level for each in found.processes)])
     names = [
         f"{each.role} {each.id} at {each.address}" for each in found.processes if each.max_level < newest
     ]

@@ -133,7 +133,8 @@ def dev(context: click.Context, /, **options: Any) -> None:
 
     Starts three coordinators and three brokers, each in its own process. Runs until Ctrl-C, or in the
     background with --detach. Kafka clients connect to localhost:9092, and the schema registry is at
-    http://localhost:8081. The data is kept for the next start.
+    http://localhost:8081. The data is kept for the next start. An earlier version's data is raised to the
+    highest feature level, after which that version cannot read it.
 
     The servers inherit settings from the environment, such as STREAMKEEP_BROKER_*; a warning names those that
     `dev` overrides. Every option but --secure and --detach has a variable, such as STREAMKEEP_DEV_BROKERS.

@@ -17,6 +17,7 @@ from streamctl.invocation import Invocation
 from streamctl.main import cli
 from streamctl.ui.output import note
 from streamkeep_common.errors import InvalidQuorumChangeError, NoQuorumError
+from streamkeep_common.image.features import MAX_FEATURE_LEVEL
 from streamkeep_proto.v1 import raft_pb2
 from streamkeep_proto.v1.coordinator_pb2 import (
     DescribeClusterResponse,
@@ -268,10 +269,21 @@ def test_upgrade_says_from_where_to_where(admin: FakeAdmin) -> None:
 
 @pytest.mark.parametrize(("oldest", "exit_code"), [(1, ExitCode.FAILED), (2, 0)])
 def test_upgrade_names_the_processes_that_hold_it_back(admin: FakeAdmin, oldest: int, exit_code: int) -> None:
-    admin.broker_levels = {1: 3, 2: oldest}
+    admin.broker_levels = {1: MAX_FEATURE_LEVEL, 2: oldest}
     result = streamctl("cluster", "upgrade")
     said = " ".join(result.stderr.split())
     assert result.exit_code == exit_code and "broker 2 at host2:7201" in said and "broker 1" not in said
+
+
+@pytest.mark.parametrize(("level", "exit_code"), [(1, ExitCode.FAILED), (2, 0)])
+def test_upgrade_names_all_processes_if_none_runs_the_version_of_streamctl(
+    admin: FakeAdmin, level: int, exit_code: int
+) -> None:
+    admin.broker_levels = {1: level, 2: level}
+    result = streamctl("cluster", "upgrade")
+    said = " ".join(result.stderr.split())
+    assert result.exit_code == exit_code
+    assert f"To reach level {MAX_FEATURE_LEVEL}" in said and "broker 1" in said and "broker 2" in said
 
 
 def test_the_cluster_shows_its_quorum_and_what_an_upgrade_would_bring(admin: FakeAdmin) -> None:
