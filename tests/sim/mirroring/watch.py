@@ -124,8 +124,10 @@ class Watch:
         starts, partition = self._explained_starts, (log.topic, log.partition)
         starts[partition] = max(starts[partition], push.skip_to_offset)
         is_first_term = len(self._world.ledger.terms) == 1 and not self.allows_two_writable
-        if is_first_term and log.topic == INPUT and push.log_start_offset > starts[partition]:
-            detail = f"{log.name} now starts at {push.log_start_offset}, beyond every restore point's start"
+        # A link that resumes may name the end of a hole before it skips there, which deletes nothing.
+        moved_to = min(push.log_start_offset, log.log_start_offset)
+        if is_first_term and log.topic == INPUT and moved_to > starts[partition]:
+            detail = f"{log.name} now starts at {moved_to}, beyond every restore point's start"
             self._world.fail(InvariantError(FAILED_OVER, detail))
         if state == TOPIC_MIRROR and had_records and push.skip_to_offset > push.previous_end_offset:
             self._world.simulation.note("hole", f"{log.name} up to {push.skip_to_offset}")
