@@ -666,7 +666,7 @@ class PartitionLog:
         try:
             active.append_frames(frames, headers, interval_bytes=self.settings.index_interval_bytes)
         except OSError as error:
-            self._roll_back_write(active, error)
+            self._roll_back_write(error)
             raise
         self._grew(frames, active.next_offset)
         epoch = 0
@@ -691,7 +691,7 @@ class PartitionLog:
                 interval_bytes=self.settings.index_interval_bytes,
             )
         except OSError as error:
-            self._roll_back_write(active, error)
+            self._roll_back_write(error)
             raise
         self._recent.add(active, position, frame, next_offset)
         self._grew(frame, next_offset)
@@ -707,7 +707,7 @@ class PartitionLog:
     def _refuse_append(self) -> NoReturn:
         raise StorageFailedError(self._refused) if self._refused else CorruptLogError(str(self._defects[0]))
 
-    def _roll_back_write(self, segment: Segment, failure: OSError) -> None:
+    def _roll_back_write(self, failure: OSError) -> None:
         """Truncate the bytes that a failed write left after the last complete batch.
 
         If that fails too, the log rejects all appends until it is recovered.
@@ -715,8 +715,9 @@ class PartitionLog:
         if failure.errno in OUT_OF_DESCRIPTORS:
             return  # the file could not be opened, so nothing was written
         try:
-            segment.file.truncate(segment.size)
+            self._segments.cut_failed_write()
         except OSError as error:
+            segment = self._segments.active
             self._failure = self._refused = (
                 f"{segment.path} has an incomplete frame at byte {segment.size}; truncation failed: {error}"
             )
@@ -814,7 +815,7 @@ class PartitionLog:
 
     @property
     def needs_flush(self) -> bool:
-        """Whether a rolled segment, or an index, snapshot or epoch file, is still waiting to be flushed.
+        """Whether a rolled segment, a rollback, or an index, snapshot or epoch file still needs a flush.
 
         These must be flushed even if the topic's durability is `os`.
         """

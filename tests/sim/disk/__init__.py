@@ -9,7 +9,9 @@ from __future__ import annotations
 import errno
 import random
 import uuid
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from itertools import takewhile
 from pathlib import Path
 from typing import Literal
 
@@ -75,6 +77,13 @@ class SimDisk:
             node.cut_power(self.rng)
         self._recount()
         self._new_boot_id()
+
+    def power_cut_before_truncation(self, path: Path) -> None:
+        """The power cut that keeps everything but one file's changes from its first unsynced cut on."""
+        node = self._file(path)
+        node.changes = deque(takewhile(lambda change: change[1] is not None, node.changes))
+        self.sync_all()
+        self.power_cut()
 
     def flip_bit(self, path: Path, byte: int, bit: int) -> None:
         """Corrupt one bit (0-7) of a file, as it is read now and after a power cut."""

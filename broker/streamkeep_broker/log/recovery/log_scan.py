@@ -84,14 +84,18 @@ class LogScan:
                 self._drop_segments(number + 1)
                 break
         self._seal(self.segments[start:-1])
+        if self._same_boot:  # a killed process may not have synced the rollback of a failed write
+            self.segments[-1].file.sync()
 
     def _choose_start(self, recovery_point: int) -> int:
         """Return the index of the first segment that recovery must scan.
 
-        This is the segment that holds the recovery point, or an earlier one if the leader epochs or the
-        producer state up to that segment cannot be loaded from their files.
+        This is the segment that holds the recovery point, or an earlier one if that is not sealed, or if the
+        leader epochs or the producer state up to that segment cannot be loaded from their files.
         """
         start = self._files.number_of(recovery_point)
+        while start > 0 and not self._files.is_sealed(self._files.bases[start - 1]):
+            start -= 1
         if not (self._states.read_epochs() and self._epochs_reach(start)):
             start = 0
         while not self._states.read_snapshot(self._files.bases[start], self._files.bases) and start > 0:
@@ -130,14 +134,15 @@ class LogScan:
         return True
 
     def _joins(self, before: Segment, base_offset: int) -> bool:
-        """Return False if a crash lost the end of the segment `before`, so that the log must end there.
+        """Return False if a crash changed the end of the segment `before`, so that the log must end there.
 
-        Any other gap or overlap with the next segment, at `base_offset`, is recorded as corruption.
+        A crash can lose its last batches, or bring back those of a failed write. Any other gap or overlap
+        with the next segment, at `base_offset`, is recorded as corruption.
         """
         offset = before.next_offset
         if offset == base_offset:
             return True
-        if self._is_torn(before, offset=offset, followed=base_offset < offset, short=True):
+        if self._is_torn(before, offset=min(offset, base_offset), followed=False, short=offset < base_offset):
             return False
         reason = f"expected offset {offset}, but the next segment starts at {base_offset}"
         self._findings.add_defect(Defect(before.path, before.size, before.size, offset, reason), before)

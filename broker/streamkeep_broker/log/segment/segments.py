@@ -115,7 +115,7 @@ class Segments:
         self.active = segments[-1]
         self.size_bytes = sum(segment.size for segment in segments)
         self.unsynced: list[DiskFile] = []
-        """Index, snapshot and epoch files written since the last flush began.
+        """Index, snapshot and epoch files written, and segments rolled back, since the last flush began.
 
         They are closed once they are flushed.
         """
@@ -322,11 +322,21 @@ class Segments:
 
     # --- flushing ---
 
+    def cut_failed_write(self) -> None:
+        """Truncate what a failed write left in the active segment. Raises OSError.
+
+        A power cut can bring those bytes back until the segment is synced. The next flush therefore syncs it,
+        even if it has no new records, and the journal cannot stand in for that flush.
+        """
+        active = self.active
+        is_longer = active.file.size() > active.size
+        active.file.truncate(active.size)
+        if is_longer and all(file.path != active.path for file in self.unsynced):
+            self.unsynced.append(self._files.open(active.path))
+
     @property
     def needs_flush(self) -> bool:
-        """Whether a rolled segment is not yet marked as flushed, or an index, snapshot or epoch file is
-        unsynced.
-        """
+        """Whether a rolled segment is not yet marked as flushed, or a file is in `unsynced`."""
         return bool(self._unsealed or self.unsynced)
 
     @property
