@@ -10,7 +10,7 @@ from streamkeep_common.records.frame import unpack_header
 from tests.sim.simulation import run_simulation
 from tests.support.broker.host import DISK1, MIB, Host, acknowledge, append, create, read_all, until_flushed
 
-STEPS = ("wait", "roll", "append", "kill", "stop")
+STEPS = ("flush", "roll", "append", "kill", "stop")
 SEQUENCES = [steps for length in range(4) for steps in product(STEPS, repeat=length)]
 
 
@@ -32,9 +32,10 @@ async def fail_a_push(host, manager, log, batches_written):
 async def take(step, host, manager, key):
     """Returns the manager that runs after the step."""
     log = manager.get(*key)
-    if step == "wait":
-        manager.request_flush(log)
-        await asyncio.sleep(0.1)
+    if step == "flush":
+        (directory,) = manager.open_directories
+        directory.flush_unhurried()
+        await directory.volume.flusher.settle()
     elif step == "roll":
         log.begin_segment()
     elif step == "append":
