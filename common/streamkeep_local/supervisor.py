@@ -24,6 +24,8 @@ from streamkeep_local.store import ClusterStore
 
 Report = Callable[[ProcessRecord, int | None], None]
 
+_WATCH_POLL_S = 0.1
+
 
 class Supervisor:
     """Starts, monitors and stops the processes of one development cluster.
@@ -152,12 +154,29 @@ class Supervisor:
 
         Processes that are restarted individually during this call are watched too.
         """
-        watched = self.records
+        watched, seen = self.records, self.records
         while watched:
-            async with asyncio.TaskGroup() as group:
-                for record in watched:
-                    group.create_task(_watch_one(record, report))
-            watched = [record for record in self._store.read() if processes.is_alive(record)]
+            await asyncio.sleep(_WATCH_POLL_S)
+            ended = [record for record in watched if not processes.is_alive(record)]
+            watched = [record for record in watched if record not in ended]
+            for record in ended:
+                report(record, processes.reap(record.pid))
+            restarted = self._restarted(seen, tolerates_damage=bool(watched))
+            watched += restarted
+            seen += restarted
+
+    def _restarted(self, seen: Sequence[ProcessRecord], *, tolerates_damage: bool) -> list[ProcessRecord]:
+        """The processes in the state file that are not among `seen`. A damaged file is no reason to end a
+        running cluster, so that error is raised only once the known processes have exited.
+        """
+        try:
+            listed = self._store.read()
+        except LocalClusterError:
+            if tolerates_damage:
+                return []
+            raise
+        known = {(record.pid, record.start_ticks) for record in seen}
+        return [record for record in listed if record.pid and (record.pid, record.start_ticks) not in known]
 
     def kill(self, role: str, number: int) -> None:
         """Crash one process with SIGKILL, so that it flushes nothing and notifies no one."""
@@ -173,10 +192,6 @@ class Supervisor:
         killed = await stop_processes(known.values())
         self._store.forget()
         return killed
-
-
-async def _watch_one(record: ProcessRecord, report: Report) -> None:
-    report(record, await processes.ended(record))
 
 
 def _refuse_taken_ports(servers: Sequence[ServerPlan]) -> None:

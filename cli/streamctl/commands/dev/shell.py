@@ -189,7 +189,8 @@ async def run_attached(
         await supervisor.stop()
         raise
     store.forget()
-    if any(status != 0 for status in statuses):
+    # The status of a process that another command restarted is unknown. It counts if that process ended last.
+    if any(statuses) or statuses[-1] is None:
         raise CommandError("every process of the cluster has exited", ExitCode.UNHEALTHY)
 
 
