@@ -1,11 +1,8 @@
 """A failover keeps transactions whole, and a failback saves everything that the failover left behind."""
 
-from unittest.mock import patch
-
 import pytest
 
 from streamkeep import errors
-from streamkeep.mirror import copier
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
@@ -129,17 +126,3 @@ async def test_without_a_restore_point_a_failover_needs_keep_all(regions):
     report = await regions.operate(fail_over, config, keep_all=True)
     assert "does not cover t-0, t-1" in report.warnings[0]
     assert await regions.west.values("t") == [[b"old"], [b"old"]]
-
-
-@in_two_regions
-async def test_a_failover_applies_the_deletions_of_its_restore_point(regions):
-    config, link = await mirrored(regions)
-    await regions.east.write("t", [b"kept"])
-    await regions.caught_up(config)
-    with patch.object(copier._Attempt, "_report"):  # The link dies before it has passed the deletion on.
-        await regions.east.admin.delete_records({("t", 0): 2})
-        await regions.sleep(3)
-        await regions.stop_link(link)
-    assert await regions.west.values("t") == [[b"old", b"kept"], [b"old"]]
-    await regions.operate(fail_over, config)
-    assert await regions.west.values("t") == [[b"kept"], [b"old"]]

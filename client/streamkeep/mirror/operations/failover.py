@@ -13,7 +13,7 @@ finds no branches. If it finds them, it continues without needing a restore poin
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 from typing import NamedTuple
@@ -44,7 +44,7 @@ from streamkeep.mirror.operations.steps import (
     stored_state,
     with_retries,
 )
-from streamkeep.mirror.points import point_of_partition
+from streamkeep.mirror.points import partitions_of, point_of_partition
 from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
@@ -317,22 +317,27 @@ class Promotion:
         if records:
             await store(self._client, self._link, records)
 
-    async def apply_deletions(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
-        """Wait until the tiered mirrors start where their restore points do. `_close_logs` does this too."""
-        partitions = plans.partitions_in([each for each in promoting if each.is_tiered])
+    async def apply_deletions(self, promoting: Sequence[TopicInfo], points: Iterable[RestorePoint]) -> None:
+        """Make the mirrors start where the source did at `points`. `_close_logs` does this for a failover."""
+        partitions = plans.partitions_in(promoting)
+        starts = {
+            each: offsets.log_start_offset
+            for point in points
+            for each, offsets in partitions_of(point)
+            if offsets.log_start_offset and each in partitions
+        }
 
         async def delete(appends: MirrorAppends, each: TopicPartition) -> None:
             topic = partitions[each]
-            point = point_of_partition(state.point_of(topic), topic, each.partition)
-            if point and point.log_start_offset:
-                with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
-                    await self._await_deletion(appender, each, point.log_start_offset)
+            with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
+                await self._delete_below(appender, each, starts[each])
 
-        if partitions:
-            async with aclosing(MirrorAppends(self._client)) as appends:
-                await for_each(self._client, partitions, partial(delete, appends))
+        async with aclosing(MirrorAppends(self._client)) as appends:
+            await for_each(self._client, starts, partial(delete, appends))
 
-    async def _await_deletion(self, appender: Appender, partition: TopicPartition, offset: int) -> None:
+    async def _delete_below(self, appender: Appender, partition: TopicPartition, offset: int) -> None:
+        # The link may have been stopped before it passed on the source's deletions.
+        appender.set_limits(log_start_offset=offset)
         if not await reaches_log_start(self._client, appender, offset):
             self._report.warnings.append(
                 f"{partition} still has records below offset {offset}, which the source had deleted; "
@@ -363,9 +368,7 @@ class Promotion:
                 if appender.stored.last_stable_offset < appender.end_offset:
                     await appender.abort_open_transactions()
                 if point := point_of_partition(state.point_of(topic), topic, each.partition):
-                    # The link may have been stopped before it passed on the point's deletions.
-                    appender.set_limits(log_start_offset=point.log_start_offset)
-                    await self._await_deletion(appender, each, point.log_start_offset)
+                    await self._delete_below(appender, each, point.log_start_offset)
                 appender.skip_to(
                     plans.first_new_offset(branches[each], used[each.topic][each.partition], skip)
                 )

@@ -76,8 +76,10 @@ async def switchover_from_kafka(
     quiet_until_s, first = destination.clock.monotonic() + QUIET_S, plans.positions_of(point, config)
     report.warnings += await _group_warnings(config, source, destination, mirrors, point)
 
-    async def check_unchanged() -> None:
-        plans.check_unchanged(first, plans.positions_of(await _final_point(source, mirrors), config))
+    async def check_unchanged() -> RestorePoint:
+        latest = await _final_point(source, mirrors)
+        plans.check_unchanged(first, plans.positions_of(latest, config))
+        return latest
 
     if not dry_run:
         mirrors = await resume_copying(destination, mirrors)
@@ -85,12 +87,12 @@ async def switchover_from_kafka(
     mirrors = list((await namesakes(destination, mirrors)).values())
     report.warnings += await _check_complete(source, destination, mirrors, point, state)
     await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
-    await check_unchanged()
+    latest = await check_unchanged()
     if dry_run:
         await promotion.plan(mirrors)
         return report
     progress("making the destination's topics writable")
-    await _promote(promotion, destination, mirrors, state, check_unchanged)
+    await _promote(promotion, destination, mirrors, state, latest, check_unchanged=check_unchanged)
     return report
 
 
@@ -99,12 +101,15 @@ async def _promote(
     destination: Client,
     mirrors: Sequence[TopicInfo],
     state: LinkState,
-    check_unchanged: Callable[[], Awaitable[None]],
+    point: RestorePoint,
+    *,
+    check_unchanged: Callable[[], Awaitable[RestorePoint]],
 ) -> None:
     """Make the mirrors writable, or resume copying if a last check refuses that."""
     await promotion.check_groups(mirrors, state)
     promoting = await promotion.stop_copying(mirrors)
     try:
+        await promotion.apply_deletions(promoting, [point])
         changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
         await check_unchanged()
     except MirrorOperationError:
@@ -214,7 +219,7 @@ async def _wait_for_positions(
     destination: Client,
     mirrors: Sequence[TopicInfo],
     wanted: Mapping[str, plans.Positions],
-    check_unchanged: Callable[[], Awaitable[None]],
+    check_unchanged: Callable[[], Awaitable[RestorePoint]],
 ) -> LinkState:
     """Wait until the link has stored exactly the offsets in `wanted`, and return its state."""
 

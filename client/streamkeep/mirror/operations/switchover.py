@@ -148,8 +148,9 @@ class _Move:
             list((await namesakes(self._destination, mirrors)).values())
         )
         plans.check_complete(frozen, promoting, stored.state)
-        await self._promotion.apply_deletions(promoting, stored.state)
         async with self._cancelling_on_refusal(frozen):
+            points = [each.point for each in map(stored.state.point_of, promoting) if each is not None]
+            await self._promotion.apply_deletions(promoting, points)
             changes = await self._promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
         await apply(self._source, frozen, [change_to(TOPIC_FROZEN, each) for each in frozen])
         await self._promotion.finish(promoting, changes)

@@ -1,0 +1,59 @@
+"""Records that the source had deleted stay deleted, however its mirror is made writable."""
+
+from unittest.mock import patch
+
+import pytest
+
+from streamkeep.mirror import copier
+from streamkeep.mirror.operations.switchover import switchover
+from tests.sim.regions import in_two_regions
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored, move_from_kafka
+
+PROMOTIONS = [fail_over, switchover, move_from_kafka]
+
+
+async def mirrored_with_a_deletion(regions):
+    config, _ = await mirrored(regions)
+    await regions.east.write("t", [b"kept"])
+    await regions.caught_up(config)
+    (await regions.east.admin.delete_records({("t", 0): 2})).values_or_raise()
+    return config
+
+
+@pytest.mark.parametrize("operation", PROMOTIONS)
+def test_a_promotion_applies_the_deletions_that_the_link_has_not_passed_on(operation):
+    async def story(regions):
+        with patch.object(copier._Attempt, "_report"):
+            config = await mirrored_with_a_deletion(regions)
+            await regions.sleep(3)
+            assert await regions.west.values("t") == [[b"old", b"kept"], [b"old"]]
+            await regions.operate(operation, config)
+        assert await regions.west.values("t") == [[b"kept"], [b"old"]]
+
+    in_two_regions(story)()
+
+
+@pytest.mark.parametrize("operation", [switchover, move_from_kafka])
+def test_a_switchover_applies_a_deletion_that_no_stored_point_had_when_it_began(operation):
+    async def story(regions):
+        with patch.object(copier._Attempt, "_report"):
+            await regions.operate(operation, await mirrored_with_a_deletion(regions))
+        assert await regions.west.values("t") == [[b"kept"], [b"old"]]
+
+    in_two_regions(story)()
+
+
+@pytest.mark.parametrize("operation", PROMOTIONS)
+def test_deleted_records_stay_deleted_if_the_power_fails_just_after_a_promotion(operation):
+    async def story(regions):
+        config = await mirrored_with_a_deletion(regions)
+        await regions.sleep(3)
+        await regions.operate(operation, config)
+        cluster = regions.west.cluster
+        for broker in cluster.brokers.values():
+            broker.cut_power()
+        for broker_id in cluster.brokers:
+            await cluster.start_broker(broker_id)
+        assert await regions.west.values("t") == [[b"kept"], [b"old"]]
+
+    in_two_regions(story)()
