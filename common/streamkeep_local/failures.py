@@ -21,3 +21,7 @@ class LocalClusterError(Exception):
 
 class StartTimeoutError(LocalClusterError, TimeoutError):
     """The cluster did not become ready in time, although it still might."""
+
+
+class ClusterBusyError(LocalClusterError):
+    """Another command is starting or stopping processes of the cluster."""

@@ -14,13 +14,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from streamkeep_local.cluster_file import CLUSTER_FILE, ClusterFileError, ProcessRecord, decode, encode
-from streamkeep_local.failures import LocalClusterError
+from streamkeep_local.failures import ClusterBusyError, LocalClusterError
 from streamkeep_local.plan import COORDINATOR
 from streamkeep_local.system import lock
 from streamkeep_local.xdg import base_directory
 
 LOCK_FILE = "dev.lock"
 PORTS_FILE = "ports.json"
+STOPS_FILE = "dev.stops"
 
 
 def default_data_dir() -> Path:
@@ -66,6 +67,27 @@ class ClusterStore:
         """Replace the record of the process with the same name."""
         self.write([record if known.name == record.name else known for known in self.read()])
 
+    def announce_stop(self, records: Sequence[ProcessRecord]) -> None:
+        """Record that these processes are about to be stopped on request.
+
+        A cluster in the foreground cannot read the exit status of a process that another command has started.
+        """
+        # A full disk must not keep the processes running. Their ends then count as failures.
+        with suppress(OSError), (self.data_dir / STOPS_FILE).open("ab") as file:
+            file.writelines(map(_stop_line, records))
+
+    def was_stopped(self, record: ProcessRecord) -> bool:
+        """Return whether a command has announced that it stops this process."""
+        try:
+            with (self.data_dir / STOPS_FILE).open("rb") as file:
+                return _stop_line(record) in file
+        except FileNotFoundError:
+            return False
+
+    def forget_stops(self) -> None:
+        """Remove the announcements about the processes of an earlier start."""
+        (self.data_dir / STOPS_FILE).unlink(missing_ok=True)
+
     def read_ports(self) -> dict[str, int]:
         """Return the ports of the last start, by process name. They are kept after the processes stop."""
         try:
@@ -102,18 +124,22 @@ class ClusterStore:
     def locked(self) -> Iterator[None]:
         """Hold a lock that prevents other processes from starting or stopping the cluster in this directory.
 
-        Raises LocalClusterError if another process holds it.
+        Raises ClusterBusyError if another process holds it.
         """
         self.data_dir.mkdir(parents=True, exist_ok=True)
         with (self.data_dir / LOCK_FILE).open("w") as file:
             try:
                 lock(file.fileno())
             except BlockingIOError:
-                raise LocalClusterError(
+                raise ClusterBusyError(
                     f"another `streamctl dev` is starting or stopping a cluster in {self.data_dir}:"
                     " wait for it, or use another --data-dir"
                 ) from None
             yield
+
+
+def _stop_line(record: ProcessRecord) -> bytes:
+    return b"%d %d\n" % (record.pid, record.start_ticks)
 
 
 def _write_atomically(path: Path, text: str) -> None:

@@ -10,11 +10,12 @@ import asyncio
 import random
 import signal
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.ending import stop_processes
-from streamkeep_local.failures import LOG, LocalClusterError, StartTimeoutError
+from streamkeep_local.failures import LOG, ClusterBusyError, LocalClusterError, StartTimeoutError
 from streamkeep_local.launch import START_TIMEOUT_S, Launched, launch, readiness
 from streamkeep_local.plan import ClusterPlan, ServerPlan
 from streamkeep_local.ports import PORT_ATTEMPTS, is_port_taken, is_taken, settled, without_taken_kafka_ports
@@ -39,6 +40,7 @@ class Supervisor:
         self._store = store
         self._rng = rng
         self._records: dict[str, ProcessRecord] = {}
+        self._restarts: list[ProcessRecord] = []
 
     @property
     def records(self) -> list[ProcessRecord]:
@@ -72,6 +74,7 @@ class Supervisor:
         _refuse_taken_ports([server for server in self._plan.servers if server.port])
         if self._plan.needs_certificates:
             issue_certificates(self._plan.data_dir)
+        self._store.forget_stops()
         for attempts_left in reversed(range(PORT_ATTEMPTS)):
             wanted = self._plan.with_kafka_ports(self._wanted_kafka_ports)
             self._plan = settled(without_taken_kafka_ports(wanted), self._rng)
@@ -154,19 +157,19 @@ class Supervisor:
 
         Processes that are restarted individually during this call are watched too.
         """
-        watched, seen = self.records, self.records
+        watched = self.records
         while watched:
             await asyncio.sleep(_WATCH_POLL_S)
             ended = [record for record in watched if not processes.is_alive(record)]
             watched = [record for record in watched if record not in ended]
             for record in ended:
                 report(record, processes.reap(record.pid))
-            restarted = self._restarted(seen, tolerates_damage=bool(watched))
+            restarted = self._restarted(tolerates_damage=bool(watched))
             watched += restarted
-            seen += restarted
+            self._restarts += restarted
 
-    def _restarted(self, seen: Sequence[ProcessRecord], *, tolerates_damage: bool) -> list[ProcessRecord]:
-        """The processes in the state file that are not among `seen`. A damaged file is no reason to end a
+    def _restarted(self, *, tolerates_damage: bool) -> list[ProcessRecord]:
+        """The processes in the state file that are not known yet. A damaged file is no reason to end a
         running cluster, so that error is raised only once the known processes have exited.
         """
         try:
@@ -175,7 +178,7 @@ class Supervisor:
             if tolerates_damage:
                 return []
             raise
-        known = {(record.pid, record.start_ticks) for record in seen}
+        known = {(record.pid, record.start_ticks) for record in (*self.records, *self._restarts)}
         return [record for record in listed if record.pid and (record.pid, record.start_ticks) not in known]
 
     def kill(self, role: str, number: int) -> None:
@@ -186,12 +189,34 @@ class Supervisor:
 
     async def stop(self) -> list[ProcessRecord]:
         """Stop the running processes and remove their records. Return those that had to be killed."""
-        # The file has the latest record of a restarted process. The records in memory are used as well,
-        # because a full disk may have kept the last one from being written.
-        known = {record.name: record for record in (*self.records, *self._store.read())}
-        killed = await stop_processes(known.values())
+        killed = await self._stop_all()
         self._store.forget()
         return killed
+
+    async def shut_down(self) -> list[ProcessRecord]:
+        """Like `stop`, for a cluster in which another command may be starting a process."""
+        killed = await self._stop_all()
+        while not self.forget_if_ended():
+            await asyncio.sleep(_WATCH_POLL_S)
+            killed += await self._stop_all()
+        return killed
+
+    def forget_if_ended(self) -> bool:
+        """Remove the records and return True, unless a process runs or another command may start one."""
+        try:
+            with self._store.locked() if self._store.read() else nullcontext():
+                if any(map(processes.is_alive, self._store.read())):
+                    return False
+                self._store.forget()
+        except ClusterBusyError:
+            return False
+        return True
+
+    async def _stop_all(self) -> list[ProcessRecord]:
+        # The file has the latest record of a restarted process. The records in memory are used as well,
+        # because the file may be damaged, or a full disk may have kept the last one from being written.
+        known = [*self.records, *self._restarts, *self._restarted(tolerates_damage=True)]
+        return await stop_processes({record.name: record for record in known}.values())
 
 
 def _refuse_taken_ports(servers: Sequence[ServerPlan]) -> None:

@@ -72,6 +72,7 @@ async def stop_process(
         state = state_of(record)
         if state in EXITED_STATES:
             raise CommandError(f"{record.name} is already {state.value}")
+        store.announce_stop([record])
         report_killed(await stop_processes([record]))
         stopped = record.stopped()
         store.replace(stopped)

@@ -170,10 +170,14 @@ async def run_attached(
 ) -> None:
     """Start the cluster, print how to connect, and wait until Ctrl-C or until every process has exited."""
     announce = await _start(invocation, supervisor, store, extras)
-    statuses: list[int | None] = []
+    failed: list[ProcessRecord] = []
 
     def report(record: ProcessRecord, status: int | None) -> None:
-        statuses.append(status)
+        if status is None and store.was_stopped(record):
+            note(f"{record.name} (pid {record.pid}) was stopped")
+            return
+        if status != 0:
+            failed.append(record)
         _report_end(record, status)
 
     try:
@@ -183,14 +187,13 @@ async def run_attached(
             await supervisor.watch(report)
     except asyncio.CancelledError:
         note("Stopping.")
-        report_killed(await supervisor.stop())
+        report_killed(await supervisor.shut_down())
         return
     except BaseException:  # for example, stdout cannot be written
-        await supervisor.stop()
+        await supervisor.shut_down()
         raise
-    store.forget()
-    # The status of a process that another command restarted is unknown. It counts if that process ended last.
-    if any(statuses) or statuses[-1] is None:
+    supervisor.forget_if_ended()
+    if failed:
         raise CommandError("every process of the cluster has exited", ExitCode.UNHEALTHY)
 
 
@@ -378,6 +381,7 @@ async def stop(invocation: Invocation, stores: Sequence[ClusterStore]) -> None:
     else:
         with store.locked():
             ended = store.read()
+            store.announce_stop([record for record in ended if state_of(record) not in EXITED_STATES])
             report_killed(await stop_processes(ended))
             store.forget()
         note(f"Stopped {len(ended)} processes. The data is kept in {store.data_dir}.")

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import signal
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from streamctl.commands.dev.one_process import start_process, stop_process
-from streamctl.commands.dev.shell import Extras, run_attached
+from streamctl.commands.dev.shell import Extras, run_attached, stop
+from streamctl.errors import CommandError
 from streamctl.invocation import Invocation
 from streamkeep_local.cluster_file import CLUSTER_FILE, ProcessState
 from streamkeep_local.ending import kill_process, stop_processes
 from streamkeep_local.failures import LocalClusterError
-from tests.support.waiting import DEADLINE_S
+from streamkeep_local.launch import launch, readiness
+from streamkeep_local.processes import is_alive, send_signal
+from tests.support.waiting import DEADLINE_S, eventually
 from tests.unit.local.small_cluster import Cluster, fake_plan, states
 
 
@@ -73,3 +78,94 @@ async def test_a_cluster_in_the_foreground_ends_when_it_cannot_be_announced(
     with pytest.raises(OSError, match="No space left"):
         await run_attached(Invocation(), cluster.supervisor, cluster.store, Extras())
     assert states(cluster.supervisor.records) == [ProcessState.DEAD] * 4
+
+
+class Foreground:
+    """A running `dev` that cannot read exit statuses, as for processes that another command has started."""
+
+    def __init__(self, tmp_path, monkeypatch):
+        self.cluster, self.notes = Cluster(fake_plan(tmp_path)), []
+        self.store = self.cluster.store
+        monkeypatch.setattr("streamctl.commands.dev.shell.note", self.notes.append)
+        monkeypatch.setattr("streamkeep_local.processes.reap", lambda _: None)
+        self.task = asyncio.create_task(
+            run_attached(Invocation(), self.cluster.supervisor, self.store, Extras())
+        )
+
+    async def says(self, text):
+        async def check():
+            assert any(text in each for each in self.notes)
+
+        await eventually(check)
+
+    def record(self, name):
+        return next(record for record in self.store.read() if record.name == name)
+
+    async def restart(self, role):
+        """Restart a process, and return its new record once `dev` must have seen it."""
+        await stop_process(Invocation(), [self.store], role, 1)
+        await start_process(Invocation(), [self.store], role, 1)
+        later = self.record("broker 2")
+        await stop_process(Invocation(), [self.store], "broker", 2)
+        await self.says(f"(pid {later.pid}) was stopped")
+        return self.record(f"{role} 1")
+
+
+@pytest.fixture
+async def dev(tmp_path, monkeypatch):
+    async with asyncio.timeout(DEADLINE_S):
+        foreground = Foreground(tmp_path, monkeypatch)
+        await foreground.says("Press Ctrl-C")
+    yield foreground
+    foreground.task.cancel()
+    await asyncio.gather(foreground.task, return_exceptions=True)
+
+
+@pytest.mark.parametrize("role", ["coordinator", "broker"])
+@pytest.mark.parametrize("crashes", [False, True])
+async def test_dev_fails_only_if_a_process_started_again_has_ended_unasked(dev, role, crashes):
+    restarted = await dev.restart(role)
+    if crashes:
+        send_signal(restarted, signal.SIGKILL)
+        await dev.says(f"(pid {restarted.pid}) ended")
+    await stop(Invocation(), [dev.store])
+    with pytest.raises(CommandError, match="has exited") if crashes else nullcontext():
+        await dev.task
+    assert dev.store.read() == []
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_ctrl_c_stops_every_process_even_without_their_list(dev, is_removed):
+    restarted, file = await dev.restart("broker"), dev.store.data_dir / CLUSTER_FILE
+    if is_removed:
+        file.unlink()
+    else:
+        file.write_text("damaged")
+    dev.task.cancel()
+    with nullcontext() if is_removed else pytest.raises(LocalClusterError, match="cannot be read"):
+        await dev.task
+    assert not any(map(is_alive, [restarted, *dev.cluster.supervisor.records]))
+
+
+async def test_ctrl_c_stops_a_process_that_another_command_is_about_to_start(dev):
+    records = dev.store.read()
+
+    async def have_ended():
+        assert not any(map(is_alive, records))
+
+    with dev.store.locked():
+        dev.task.cancel()
+        await eventually(have_ended)
+        launched = launch(records[0])
+        await readiness(launched)
+        dev.store.replace(launched.record)
+    await dev.task
+    assert (is_alive(launched.record), dev.store.read()) == (False, [])
+
+
+async def test_a_cluster_that_has_died_stays_listed_for_a_command_that_is_starting_a_process(dev):
+    with dev.store.locked():
+        await stop_processes(records := dev.store.read())
+        with pytest.raises(CommandError, match="has exited"):
+            await dev.task
+        assert dev.store.read() == records
