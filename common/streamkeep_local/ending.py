@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
@@ -14,16 +14,21 @@ STOP_GRACE_S = 5.0
 KILL_WAIT_S = 5.0
 
 
-async def stop_processes(records: Iterable[ProcessRecord]) -> list[ProcessRecord]:
+async def stop_processes(
+    records: Iterable[ProcessRecord], announce: Callable[[ProcessRecord], None] = lambda _: None
+) -> list[ProcessRecord]:
     """Stop the processes and wait for them to exit. Brokers are stopped before the coordinators, which they
     notify as they shut down.
 
-    Processes that have not exited STOP_GRACE_S after SIGTERM are killed and returned.
+    Processes that have not exited STOP_GRACE_S after SIGTERM are killed and returned. `announce` is called
+    for each running process just before it is signalled.
     """
     records = [record for record in records if record.pid]
     killed: list[ProcessRecord] = []
     for role in (REGISTRY, BROKER, COORDINATOR):
         group = [record for record in records if record.role == role]
+        for record in filter(processes.is_alive, group):
+            announce(record)
         outcomes = await asyncio.gather(*map(_end, group))
         killed += [record for record, was_killed in zip(group, outcomes, strict=True) if was_killed]
     return killed

@@ -1,7 +1,8 @@
 """Stores the state of development clusters: a process list and a lock file in each data directory.
 
 A per-user registry lists these directories, so that `dev status` and `dev stop` can find a cluster without
-being given its directory. The registry holds only the paths.
+being given its directory. A copy of each process list is kept beside it, so that the processes can still be
+stopped after their directory was removed.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,11 +18,13 @@ from pathlib import Path
 from streamkeep_local.cluster_file import CLUSTER_FILE, ClusterFileError, ProcessRecord, decode, encode
 from streamkeep_local.failures import ClusterBusyError, LocalClusterError
 from streamkeep_local.plan import COORDINATOR
+from streamkeep_local.processes import is_alive
 from streamkeep_local.system import lock
 from streamkeep_local.xdg import base_directory
 
 LOCK_FILE = "dev.lock"
 PORTS_FILE = "ports.json"
+START_FILE = "dev.start"
 STOPS_FILE = "dev.stops"
 
 
@@ -38,6 +42,7 @@ class ClusterStore:
         self.data_dir = data_dir
         self._file = data_dir / CLUSTER_FILE
         self._pointer = _list_directory() / hashlib.sha256(os.fsencode(data_dir)).hexdigest()[:16]
+        self._copy = _list_directory().with_name("dev-processes") / self._pointer.name
         self._listed = listed
 
     def read(self) -> list[ProcessRecord]:
@@ -48,12 +53,20 @@ class ClusterStore:
         try:
             return decode(self._file.read_text())
         except FileNotFoundError:
-            return []
+            return self._orphans()
         except (ClusterFileError, UnicodeDecodeError) as error:
             raise LocalClusterError(
                 f"{self._file} cannot be read by this version ({error}): stop any of the cluster's "
                 "processes that are still running, then remove that file"
             ) from error
+
+    def _orphans(self) -> list[ProcessRecord]:
+        """Return the copy of a process list that was removed, if any of its processes still runs."""
+        try:
+            records = decode(self._copy.read_text())
+        except (OSError, ValueError):  # the cluster was stopped, or no copy could be written
+            return []
+        return records if any(map(is_alive, records)) else []
 
     def write(self, records: Sequence[ProcessRecord]) -> None:
         """Atomically replace the cluster's list of processes with `records`."""
@@ -62,19 +75,34 @@ class ClusterStore:
             with suppress(OSError):  # without a writable home, --data-dir still finds the cluster
                 self._pointer.parent.mkdir(parents=True, exist_ok=True)
                 self._pointer.write_text(str(self.data_dir))
+                self._copy.parent.mkdir(exist_ok=True)
+                _write_atomically(self._copy, encode(records))
 
     def replace(self, record: ProcessRecord) -> None:
         """Replace the record of the process with the same name."""
         self.write([record if known.name == record.name else known for known in self.read()])
 
-    def announce_stop(self, records: Sequence[ProcessRecord]) -> None:
-        """Record that these processes are about to be stopped on request.
+    def begin_start(self) -> str:
+        """Return a new id for the cluster that is about to start, and forget the earlier one's stops."""
+        _write_atomically(self.data_dir / START_FILE, start_id := secrets.token_hex(8))
+        (self.data_dir / STOPS_FILE).unlink(missing_ok=True)
+        return start_id
+
+    def has_started_since(self, start_id: str) -> bool:
+        """Return whether the directory's files belong to a later start than that one."""
+        try:
+            return (self.data_dir / START_FILE).read_bytes() != start_id.encode()
+        except FileNotFoundError:
+            return False
+
+    def announce_stop(self, record: ProcessRecord) -> None:
+        """Record that this process is about to be stopped on request.
 
         A cluster in the foreground cannot read the exit status of a process that another command has started.
         """
-        # A full disk must not keep the processes running. Their ends then count as failures.
+        # A full disk must not keep the process running. Its end then counts as a failure.
         with suppress(OSError), (self.data_dir / STOPS_FILE).open("ab") as file:
-            file.writelines(map(_stop_line, records))
+            file.write(_stop_line(record))
 
     def was_stopped(self, record: ProcessRecord) -> bool:
         """Return whether a command has announced that it stops this process."""
@@ -83,10 +111,6 @@ class ClusterStore:
                 return _stop_line(record) in file
         except FileNotFoundError:
             return False
-
-    def forget_stops(self) -> None:
-        """Remove the announcements about the processes of an earlier start."""
-        (self.data_dir / STOPS_FILE).unlink(missing_ok=True)
 
     def read_ports(self) -> dict[str, int]:
         """Return the ports of the last start, by process name. They are kept after the processes stop."""
@@ -117,8 +141,9 @@ class ClusterStore:
     def forget(self) -> None:
         """Remove the process records after the processes have exited."""
         self._file.unlink(missing_ok=True)
-        with suppress(OSError):  # a leftover pointer is ignored once the cluster file is gone
-            self._pointer.unlink()
+        for path in (self._pointer, self._copy):
+            with suppress(OSError):  # a leftover is ignored once the processes are gone
+                path.unlink()
 
     @contextmanager
     def locked(self) -> Iterator[None]:
@@ -170,9 +195,9 @@ def known_data_dirs() -> list[Path]:
 
 
 def _target(pointer: Path) -> Path | None:
-    """Return the data directory that a registry entry names, or None if it no longer has a cluster file."""
+    """Return the data directory that a registry entry names, or None if it no longer has a cluster."""
     try:
         path = Path(pointer.read_text())
     except FileNotFoundError:  # the cluster has just been stopped
         return None
-    return path if (path / CLUSTER_FILE).exists() else None
+    return path if (path / CLUSTER_FILE).exists() or ClusterStore(path).read() else None

@@ -25,6 +25,8 @@ from streamkeep_local.store import ClusterStore
 
 Report = Callable[[ProcessRecord, int | None], None]
 
+BUSY_WAIT_S = 5.0
+
 _WATCH_POLL_S = 0.1
 
 
@@ -41,6 +43,7 @@ class Supervisor:
         self._rng = rng
         self._records: dict[str, ProcessRecord] = {}
         self._restarts: list[ProcessRecord] = []
+        self._start_id = ""
 
     @property
     def records(self) -> list[ProcessRecord]:
@@ -74,7 +77,7 @@ class Supervisor:
         _refuse_taken_ports([server for server in self._plan.servers if server.port])
         if self._plan.needs_certificates:
             issue_certificates(self._plan.data_dir)
-        self._store.forget_stops()
+        self._start_id = self._store.begin_start()
         for attempts_left in reversed(range(PORT_ATTEMPTS)):
             wanted = self._plan.with_kafka_ports(self._wanted_kafka_ports)
             self._plan = settled(without_taken_kafka_ports(wanted), self._rng)
@@ -164,22 +167,27 @@ class Supervisor:
             watched = [record for record in watched if record not in ended]
             for record in ended:
                 report(record, processes.reap(record.pid))
-            restarted = self._restarted(tolerates_damage=bool(watched))
-            watched += restarted
-            self._restarts += restarted
+            watched += self._adopt_restarts()
 
-    def _restarted(self, *, tolerates_damage: bool) -> list[ProcessRecord]:
-        """The processes in the state file that are not known yet. A damaged file is no reason to end a
-        running cluster, so that error is raised only once the known processes have exited.
-        """
+    def _adopt_restarts(self) -> list[ProcessRecord]:
+        """Remember and return the processes that other commands have started since the last call."""
+        known = {(record.pid, record.start_ticks) for record in (*self.records, *self._restarts)}
+        new = [each for each in self._listed() if each.pid and (each.pid, each.start_ticks) not in known]
+        self._restarts += new
+        return new
+
+    def _listed(self) -> list[ProcessRecord]:
+        """This cluster's processes in the state file. A damaged file adds none to those in memory."""
         try:
             listed = self._store.read()
         except LocalClusterError:
-            if tolerates_damage:
-                return []
-            raise
-        known = {(record.pid, record.start_ticks) for record in (*self.records, *self._restarts)}
-        return [record for record in listed if record.pid and (record.pid, record.start_ticks) not in known]
+            return []
+        return [] if self._is_replaced else listed
+
+    @property
+    def _is_replaced(self) -> bool:
+        """Whether another cluster has been started in the directory since this one."""
+        return self._store.has_started_since(self._start_id)
 
     def kill(self, role: str, number: int) -> None:
         """Crash one process with SIGKILL, so that it flushes nothing and notifies no one."""
@@ -194,9 +202,14 @@ class Supervisor:
         return killed
 
     async def shut_down(self) -> list[ProcessRecord]:
-        """Like `stop`, for a cluster in which another command may be starting a process."""
+        """Like `stop`, for a cluster in which another command may be starting a process.
+
+        If that command does not finish soon, the records are left for it to update.
+        """
         killed = await self._stop_all()
-        while not self.forget_if_ended():
+        for _ in range(round(BUSY_WAIT_S / _WATCH_POLL_S)):
+            if self.forget_if_ended():
+                break
             await asyncio.sleep(_WATCH_POLL_S)
             killed += await self._stop_all()
         return killed
@@ -204,19 +217,19 @@ class Supervisor:
     def forget_if_ended(self) -> bool:
         """Remove the records and return True, unless a process runs or another command may start one."""
         try:
-            with self._store.locked() if self._store.read() else nullcontext():
-                if any(map(processes.is_alive, self._store.read())):
+            with self._store.locked() if self._listed() else nullcontext():
+                if any(map(processes.is_alive, self._listed())):
                     return False
-                self._store.forget()
+                if not self._is_replaced:
+                    self._store.forget()
         except ClusterBusyError:
             return False
         return True
 
     async def _stop_all(self) -> list[ProcessRecord]:
-        # The file has the latest record of a restarted process. The records in memory are used as well,
-        # because the file may be damaged, or a full disk may have kept the last one from being written.
-        known = [*self.records, *self._restarts, *self._restarted(tolerates_damage=True)]
-        return await stop_processes({record.name: record for record in known}.values())
+        self._adopt_restarts()
+        latest = {record.name: record for record in (*self.records, *self._restarts)}
+        return await stop_processes(latest.values())
 
 
 def _refuse_taken_ports(servers: Sequence[ServerPlan]) -> None:

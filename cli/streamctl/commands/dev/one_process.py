@@ -53,7 +53,7 @@ async def _started(store: ClusterStore, record: ProcessRecord) -> ProcessRecord:
         async with asyncio.timeout(START_TIMEOUT_S):
             await readiness(launched)
     except BaseException as error:
-        await stop_processes([launched.record])
+        await stop_processes([launched.record], store.announce_stop)
         store.replace(record.stopped())
         if isinstance(error, TimeoutError):
             reason = f"{record.name} was not ready within {START_TIMEOUT_S:.0f} s; its log is {record.log}"
@@ -72,8 +72,7 @@ async def stop_process(
         state = state_of(record)
         if state in EXITED_STATES:
             raise CommandError(f"{record.name} is already {state.value}")
-        store.announce_stop([record])
-        report_killed(await stop_processes([record]))
+        report_killed(await stop_processes([record], store.announce_stop))
         stopped = record.stopped()
         store.replace(stopped)
     _show(

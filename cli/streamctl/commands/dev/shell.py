@@ -31,6 +31,7 @@ from streamctl.reports.table import Table
 from streamctl.ui.output import emit, note
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
+from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import (
     BROKER,
     COORDINATOR,
@@ -143,9 +144,17 @@ async def run_detached(
     """Start the cluster, print how to connect to it, and leave it running in the background."""
     announce = await _start(invocation, supervisor, store, extras)
     announce()
-    is_the_only_one = known_bootstrap() is not None
+    is_the_only_one = _found_bootstrap() is not None
     where = "" if is_the_only_one else data_dir_option(store.data_dir)
     note(f"Stop it with {command_hint(f'dev stop{where}')}.")
+
+
+def _found_bootstrap() -> str | None:
+    """Return the addresses to which a command without --bootstrap would connect, if there are any."""
+    try:
+        return known_bootstrap()
+    except LocalClusterError:  # Another cluster's file is damaged, which such a command would report.
+        return None
 
 
 def check_console(*, detach: bool) -> None:
@@ -173,10 +182,10 @@ async def run_attached(
     failed: list[ProcessRecord] = []
 
     def report(record: ProcessRecord, status: int | None) -> None:
-        if status is None and store.was_stopped(record):
+        if status in (None, ExitCode.INTERRUPTED) and store.was_stopped(record):
             note(f"{record.name} (pid {record.pid}) was stopped")
             return
-        if status != 0:
+        if status not in (0, ExitCode.INTERRUPTED):  # The registry exits with that code on SIGTERM.
             failed.append(record)
         _report_end(record, status)
 
@@ -260,7 +269,7 @@ def _announce(
     bootstrap = ",".join(supervisor.coordinators)
     admin = admin_options(store.data_dir)
     is_default = not admin and supervisor.coordinators[0] in DEFAULT_BOOTSTRAP.split(",")
-    is_found = is_default or bootstrap == known_bootstrap()
+    is_found = is_default or bootstrap == _found_bootstrap()
     where = "" if is_found else f" --bootstrap {bootstrap}{as_flags(admin)}"
     words = "topic create flights" if is_new else "topic list"
     note(f"The cluster is ready. Try {command_hint(words + where)}.")
@@ -381,10 +390,11 @@ async def stop(invocation: Invocation, stores: Sequence[ClusterStore]) -> None:
     else:
         with store.locked():
             ended = store.read()
-            store.announce_stop([record for record in ended if state_of(record) not in EXITED_STATES])
-            report_killed(await stop_processes(ended))
+            running = sum(state_of(record) not in EXITED_STATES for record in ended)
+            report_killed(await stop_processes(ended, store.announce_stop))
             store.forget()
-        note(f"Stopped {len(ended)} processes. The data is kept in {store.data_dir}.")
+        kept = f" The data is kept in {store.data_dir}." if store.coordinators() else ""
+        note(f"Stopped {running} {'process' if running == 1 else 'processes'}.{kept}")
     if invocation.is_data:
         emit_processes(invocation, [(record, state_of(record)) for record in ended])
 

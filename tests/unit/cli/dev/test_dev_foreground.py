@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import shutil
 import signal
 from contextlib import nullcontext
 from pathlib import Path
@@ -11,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from streamctl.commands.dev.one_process import start_process, stop_process
-from streamctl.commands.dev.shell import Extras, run_attached, stop
-from streamctl.errors import CommandError
+from streamctl.commands.dev.shell import Extras, run_attached, run_detached, stop
+from streamctl.contexts.dev_cluster import chosen_stores
+from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation
 from streamkeep_local.cluster_file import CLUSTER_FILE, ProcessState
 from streamkeep_local.ending import kill_process, stop_processes
-from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
 from streamkeep_local.processes import is_alive, send_signal
 from tests.support.waiting import DEADLINE_S, eventually
@@ -62,8 +63,7 @@ async def test_a_damaged_list_of_processes_does_not_end_the_watch(tmp_path: Path
     ends: list[str] = []
     watch = cluster.supervisor.watch(lambda record, _: ends.append(record.name))
     async with asyncio.timeout(DEADLINE_S):
-        with pytest.raises(LocalClusterError, match="cannot be read"):
-            await asyncio.gather(watch, stop_processes(cluster.supervisor.records))
+        await asyncio.gather(watch, stop_processes(cluster.supervisor.records))
     assert sorted(ends) == ["broker 1", "broker 2", "coordinator 1", "coordinator 2"]
 
 
@@ -142,8 +142,8 @@ async def test_ctrl_c_stops_every_process_even_without_their_list(dev, is_remove
     else:
         file.write_text("damaged")
     dev.task.cancel()
-    with nullcontext() if is_removed else pytest.raises(LocalClusterError, match="cannot be read"):
-        await dev.task
+    await dev.task
+    assert dev.store.read() == []
     assert not any(map(is_alive, [restarted, *dev.cluster.supervisor.records]))
 
 
@@ -169,3 +169,58 @@ async def test_a_cluster_that_has_died_stays_listed_for_a_command_that_is_starti
         with pytest.raises(CommandError, match="has exited"):
             await dev.task
         assert dev.store.read() == records
+
+
+async def test_ctrl_c_does_not_wait_for_ever_for_another_command(dev, monkeypatch):
+    monkeypatch.setattr("streamkeep_local.supervisor.BUSY_WAIT_S", 0.2)
+    with dev.store.locked():
+        dev.task.cancel()
+        await dev.task
+    assert states(dev.store.read()) == [ProcessState.DEAD] * 4
+
+
+async def test_a_process_that_exits_as_interrupted_has_not_failed(dev, monkeypatch):
+    monkeypatch.setattr("streamkeep_local.processes.reap", lambda _: int(ExitCode.INTERRUPTED))
+    await stop(Invocation(), [dev.store])
+    await dev.task
+    assert sum("was stopped" in each for each in dev.notes) == 4
+
+
+async def test_a_stop_that_is_interrupted_does_not_excuse_a_later_crash(dev):
+    coordinator, broker = dev.record("coordinator 1"), dev.record("broker 1")
+    stopping = asyncio.create_task(stop(Invocation(), [dev.store]))
+    await asyncio.sleep(0)
+    stopping.cancel()
+    await asyncio.gather(stopping, return_exceptions=True)
+    assert (dev.store.was_stopped(broker), dev.store.was_stopped(coordinator)) == (True, False)
+
+
+async def test_a_supervisor_leaves_the_next_cluster_in_its_directory_alone(tmp_path):
+    old, new = Cluster(fake_plan(tmp_path)), Cluster(fake_plan(tmp_path))
+    await old.supervisor.start()
+    await stop(Invocation(), [old.store])
+    await new.supervisor.start()
+    async with asyncio.timeout(DEADLINE_S):
+        await old.supervisor.watch(lambda *_: None)
+        await old.supervisor.shut_down()
+    assert states(new.store.read()) == [ProcessState.RUNNING] * 4
+    await new.supervisor.stop()
+
+
+async def test_a_cluster_whose_directory_was_removed_can_be_found_and_stopped(tmp_path, capsys):
+    cluster = Cluster(fake_plan(tmp_path))
+    await cluster.supervisor.start()
+    await kill_process(cluster.supervisor.records[-1])
+    shutil.rmtree(cluster.store.data_dir)
+    await stop(Invocation(), chosen_stores(None))
+    assert states(cluster.supervisor.records) == [ProcessState.DEAD] * 4
+    assert capsys.readouterr().err == "Stopped 3 processes.\n"
+
+
+async def test_a_damaged_list_of_another_cluster_keeps_none_from_starting(tmp_path):
+    other, cluster = Cluster(fake_plan(tmp_path / "other")), Cluster(fake_plan(tmp_path))
+    other.store.write([])
+    (other.store.data_dir / CLUSTER_FILE).write_text("damaged")
+    await run_detached(Invocation(), cluster.supervisor, cluster.store, Extras())
+    assert states(cluster.store.read()) == [ProcessState.RUNNING] * 4
+    await cluster.supervisor.stop()
