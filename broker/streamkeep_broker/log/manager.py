@@ -19,7 +19,7 @@ from streamkeep_broker.log.background.scrubber import Scrubber
 from streamkeep_broker.log.background.value_hashes import HashedValues, hash_last_values
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.directories.directory import LogDirectory, Reserve
-from streamkeep_broker.log.directories.identity import read_boot_id
+from streamkeep_broker.log.directories.identity import make_log_directory, read_boot_id
 from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.log_opener import LogOpener
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
@@ -267,7 +267,7 @@ class LogManager:
                 f"{path} cannot be opened yet: {log_dir.directory.reason or 'see the broker log'}"
             )
         try:
-            self._disk.make_directories(path)
+            make_log_directory(self._disk, path)
             if is_lost:
                 self._disk.open(path / LOST_NAME, create=True).close()
             recovered = self._logs.recover(settings, path, BEGINNING)

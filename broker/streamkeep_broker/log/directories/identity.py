@@ -163,6 +163,16 @@ def mark_clean(disk: Disk, path: Path) -> None:
     disk.write_file(path / CLEAN_NAME, seal([CLEAN_NAME]))
 
 
+def make_log_directory(disk: Disk, path: Path) -> None:
+    """Create the directory of one partition's log in a claimed log directory. Raises OSError.
+
+    If the log directory has vanished, the records would be stored where no later start looks for them.
+    """
+    if not disk.exists(path.parent / IDENTITY_NAME):
+        raise OSError(errno.ENOENT, "the directory has been moved, removed or unmounted")
+    disk.make_directories(path)
+
+
 def read_boot_id(disk: Disk) -> str:
     """Return the operating system's boot id, or an empty string if it has none."""
     try:
