@@ -51,7 +51,7 @@ class ClusterStore:
         Raises LocalClusterError if the file that lists them is unreadable.
         """
         try:
-            return decode(self._file.read_text())
+            records = decode(self._file.read_text())
         except FileNotFoundError:
             return self._orphans()
         except (ClusterFileError, UnicodeDecodeError) as error:
@@ -59,6 +59,14 @@ class ClusterStore:
                 f"{self._file} cannot be read by this version ({error}): stop any of the cluster's "
                 "processes that are still running, then remove that file"
             ) from error
+        # A list that was copied or moved here names the processes of another directory.
+        is_foreign = bool(records) and Path(records[0].log).parent.parent.resolve() != self.data_dir.resolve()
+        return [] if is_foreign else records
+
+    @property
+    def has_list(self) -> bool:
+        """Whether the process list is in the data directory, as it is unless that was removed or moved."""
+        return self._file.exists()
 
     def _orphans(self) -> list[ProcessRecord]:
         """Return the copy of a process list that was removed, if any of its processes still runs."""
@@ -92,8 +100,8 @@ class ClusterStore:
         """Return whether the directory's files belong to a later start than that one."""
         try:
             return (self.data_dir / START_FILE).read_bytes() != start_id.encode()
-        except FileNotFoundError:
-            return False
+        except FileNotFoundError:  # earlier releases store no id
+            return self.has_list
 
     def announce_stop(self, record: ProcessRecord) -> None:
         """Record that this process is about to be stopped on request.
@@ -191,7 +199,7 @@ def known_data_dirs() -> list[Path]:
         pointers = sorted(_list_directory().iterdir())
     except OSError:  # no cluster is registered, or the home directory is missing or unreadable
         return []
-    return [path for path in map(_target, pointers) if path is not None]
+    return list({path.resolve(): path for path in map(_target, pointers) if path is not None}.values())
 
 
 def _target(pointer: Path) -> Path | None:

@@ -217,7 +217,7 @@ class Supervisor:
     def forget_if_ended(self) -> bool:
         """Remove the records and return True, unless a process runs or another command may start one."""
         try:
-            with self._store.locked() if self._listed() else nullcontext():
+            with self._store.locked() if self._store.has_list and self._listed() else nullcontext():
                 if any(map(processes.is_alive, self._listed())):
                     return False
                 if not self._is_replaced:

@@ -90,6 +90,11 @@ def _cluster(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterS
             f"no cluster was started in {directories}: `streamctl dev --detach` starts one",
             ExitCode.NOT_FOUND,
         )
+    if not store.has_list:
+        raise CommandError(
+            f"{store.data_dir} was removed or moved while its cluster was running: "
+            f"`streamctl dev stop --data-dir {store.data_dir}` stops the cluster"
+        )
     return store
 
 

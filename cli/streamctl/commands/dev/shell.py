@@ -24,6 +24,7 @@ from streamctl.commands.dev.hints import (
     why_cannot_start,
 )
 from streamctl.commands.dev.registry import RegistryChoice, start_registry
+from streamctl.commands.dev.tier import prepare_tier
 from streamctl.contexts.dev_cluster import is_running, known_bootstrap, registry_of, running_store
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8, usage_errors
@@ -144,7 +145,7 @@ async def run_detached(
     """Start the cluster, print how to connect to it, and leave it running in the background."""
     announce = await _start(invocation, supervisor, store, extras)
     announce()
-    is_the_only_one = _found_bootstrap() is not None
+    is_the_only_one = _found_bootstrap() == ",".join(supervisor.coordinators)
     where = "" if is_the_only_one else data_dir_option(store.data_dir)
     note(f"Stop it with {command_hint(f'dev stop{where}')}.")
 
@@ -223,7 +224,7 @@ async def _start(
         try:
             if not is_new:
                 await upgrade(supervisor.coordinators, admin_options(store.data_dir))
-            tier = await _enable_tier(supervisor, store) if extras.tier else ""
+            tier = await prepare_tier(supervisor.coordinators, store.data_dir, enable=extras.tier)
             topics = await _apply(supervisor, store, extras) if extras.topics else []
             registry = await start_registry(supervisor, store, extras.registry, extras.hosts)
         except BaseException:
@@ -237,18 +238,6 @@ async def _start(
             note(text)
 
     return announce
-
-
-async def _enable_tier(supervisor: Supervisor, store: ClusterStore) -> str:
-    """Give the cluster a folder as its bucket, unless it has a bucket. Return a sentence that names it."""
-    from streamkeep import Admin, Tls
-
-    login = admin_options(store.data_dir)
-    async with Admin(supervisor.coordinators, tls=Tls(**login) if login else None) as admin:
-        if (url := (await admin.describe_tier()).url) is None:
-            (folder := store.data_dir.resolve() / "bucket").mkdir(exist_ok=True)
-            await admin.enable_tier(url := folder.as_uri())
-    return f"Topics with tier=on are uploaded to {url}."
 
 
 async def _apply(supervisor: Supervisor, store: ClusterStore, extras: Extras) -> list[str]:
@@ -388,7 +377,7 @@ async def stop(invocation: Invocation, stores: Sequence[ClusterStore]) -> None:
         note("No cluster is running.")
         ended = []
     else:
-        with store.locked():
+        with store.locked() if store.has_list else nullcontext():
             ended = store.read()
             running = sum(state_of(record) not in EXITED_STATES for record in ended)
             report_killed(await stop_processes(ended, store.announce_stop))

@@ -159,7 +159,7 @@ async def test_the_only_cluster_that_runs_here_is_the_one_that_commands_speak_to
     assert known_bootstrap() == addresses
     other = ClusterStore(tmp_path / "other")
     other.data_dir.mkdir()
-    other.write(store.read())
+    other.write([replace(each, log=str(other.data_dir / "logs" / each.name)) for each in store.read()])
     assert known_bootstrap() is None
     other.forget()
     for record in store.read()[1:]:
