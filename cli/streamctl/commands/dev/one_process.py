@@ -13,9 +13,11 @@ from streamctl.ui.output import emit, note
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.launch import START_TIMEOUT_S, launch, readiness
-from streamkeep_local.plan import BROKER, COORDINATOR
+from streamkeep_local.plan import BROKER, COORDINATOR, REGISTRY
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore
+
+_NEEDED_ROLES = {COORDINATOR: (), BROKER: (COORDINATOR,), REGISTRY: (COORDINATOR, BROKER)}
 
 
 async def start_process(
@@ -28,22 +30,25 @@ async def start_process(
         state = state_of(record)
         if state not in EXITED_STATES:
             raise CommandError(f"{record.name} is already {state.value} (pid {record.pid})")
-        if role == BROKER:
-            _require_coordinator(store)
+        if needed := _missing(store, record):
+            remedy = f"first {_start_commands(needed)}" if is_running(store) else restart(store)
+            raise CommandError(
+                f"a {role} cannot start while no {needed[0].role} is running: {remedy}", ExitCode.UNAVAILABLE
+            )
         started = await _started(store, record)
     _show(invocation, started, f"{started.name} is ready, as pid {started.pid}; its log is {started.log}")
 
 
-def _require_coordinator(store: ClusterStore) -> None:
-    """Raise CommandError if no coordinator is running, because a broker could not register."""
-    coordinators = [record for record in store.read() if record.role == COORDINATOR]
-    if any(state_of(record) not in EXITED_STATES for record in coordinators):
-        return
-    names = " and ".join(f"`streamctl dev start-process {record.name}`" for record in coordinators)
-    remedy = f"first {names}" if is_running(store) else restart(store)
-    raise CommandError(
-        f"a broker cannot start while no coordinator is running: {remedy}", ExitCode.UNAVAILABLE
-    )
+def _missing(store: ClusterStore, record: ProcessRecord) -> list[ProcessRecord]:
+    """Return the processes to start before this one: those of each role that it needs, if none runs."""
+    records = store.read()
+    running = {each.role for each in records if state_of(each) not in EXITED_STATES}
+    roles = [role for role in _NEEDED_ROLES[record.role] if role not in running]
+    return [each for role in roles for each in records if each.role == role]
+
+
+def _start_commands(records: Sequence[ProcessRecord]) -> str:
+    return " and ".join(f"`streamctl dev start-process {record.name}`" for record in records)
 
 
 async def _started(store: ClusterStore, record: ProcessRecord) -> ProcessRecord:
@@ -75,11 +80,16 @@ async def stop_process(
         report_killed(await stop_processes([record], store.announce_stop))
         stopped = record.stopped()
         store.replace(stopped)
-    _show(
-        invocation,
-        stopped,
-        f"Stopped {record.name}. `streamctl dev start-process {record.name}` starts it again.",
-    )
+        advice = _how_to_start(store, stopped)
+    _show(invocation, stopped, f"Stopped {record.name}. {advice}.")
+
+
+def _how_to_start(store: ClusterStore, record: ProcessRecord) -> str:
+    if not is_running(store):  # A cluster in the foreground ends with its last process, and is forgotten.
+        return f"No process is left: {restart(store)}"
+    needed = _missing(store, record)
+    first = f"After {_start_commands(needed)}, " if needed else ""
+    return f"{first}{_start_commands([record])} starts it again"
 
 
 def _cluster(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore:

@@ -186,12 +186,18 @@ async def test_a_process_that_exits_as_interrupted_has_not_failed(dev, monkeypat
     assert sum("was stopped" in each for each in dev.notes) == 4
 
 
-async def test_a_stop_that_is_interrupted_does_not_excuse_a_later_crash(dev):
+async def test_a_stop_that_is_interrupted_does_not_excuse_a_later_crash(dev, monkeypatch):
     coordinator, broker = dev.record("coordinator 1"), dev.record("broker 1")
+    announce = dev.store.announce_stop
+
+    def interrupt(record):
+        announce(record)
+        stopping.cancel()
+
+    monkeypatch.setattr(dev.store, "announce_stop", interrupt)
     stopping = asyncio.create_task(stop(Invocation(), [dev.store]))
-    await asyncio.sleep(0)
-    stopping.cancel()
-    await asyncio.gather(stopping, return_exceptions=True)
+    with pytest.raises(asyncio.CancelledError):
+        await stopping
     assert (dev.store.was_stopped(broker), dev.store.was_stopped(coordinator)) == (True, False)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import re
 import select
 import signal
 from collections.abc import AsyncIterator
@@ -23,7 +24,7 @@ from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
 from streamkeep_local.plan import plan_cluster
-from streamkeep_local.ports import settled
+from streamkeep_local.ports import draw, settled
 from streamkeep_local.processes import reap, state_of
 from streamkeep_local.store import ClusterStore
 from tests.support.pidfd import open_pidfd
@@ -148,6 +149,58 @@ async def test_a_broker_is_not_started_before_any_coordinator(store: ClusterStor
     ) as refused:
         await start_process(Invocation(), [store], "broker", 2)
     assert refused.value.exit_code == ExitCode.UNAVAILABLE
+
+
+async def add_process(store, role, number):
+    address = f"127.0.0.1:{draw(set(), random.Random())}"
+    arguments = [str(FAKE_SERVER), address]
+    launched = launch(replace(store.read()[0], role=role, id=number, address=address, arguments=arguments))
+    store.write([*store.read(), launched.record])
+    await readiness(launched)
+
+
+@pytest.mark.parametrize(
+    ("down", "advised"),
+    [
+        ([], ["broker 1"]),
+        ([], ["registry 1"]),
+        (["coordinator 1"], ["broker 1"]),
+        (["coordinator 1", "broker 1"], ["coordinator 2"]),
+        (["coordinator 1", "coordinator 2"], ["coordinator 1", "coordinator 2", "broker 1"]),
+        (["coordinator 1", "coordinator 2"], ["coordinator 1", "coordinator 2", "registry 1"]),
+        (["broker 1"], ["broker 1", "registry 1"]),
+    ],
+)
+async def test_the_advice_after_a_stop_starts_the_process_and_those_that_it_needs(
+    store, capsys, down, advised
+):
+    await add_process(store, "registry", 1)
+    await stop_processes(record for record in store.read() if record.name in down)
+    role, number = advised[-1].split()
+    await stop_process(Invocation(), [store], role, int(number))
+    assert re.findall(r"start-process (\w+ \d+)", capsys.readouterr().err) == advised
+    for role, number in map(str.split, advised):
+        await start_process(Invocation(), [store], role, int(number))
+    assert {state_of(record) for record in store.read() if record.name in advised} == {ProcessState.RUNNING}
+
+
+async def test_a_registry_is_not_started_before_any_broker(store):
+    await add_process(store, "registry", 1)
+    await stop_processes(store.read()[2:])
+    remedy = "no broker is running: first `streamctl dev start-process broker 1`"
+    with pytest.raises(CommandError, match=remedy) as refused:
+        await start_process(Invocation(), [store], "registry", 1)
+    assert refused.value.exit_code == ExitCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize("last", range(3))
+async def test_stopping_the_last_process_advises_starting_the_whole_cluster(store, capsys, last):
+    records = store.read()
+    record = records.pop(last)
+    await stop_processes(records)
+    await stop_process(Invocation(), [store], record.role, record.id)
+    advice = f"`streamctl dev --data-dir {store.data_dir}` starts the whole cluster again"
+    assert capsys.readouterr().err == f"Stopped {record.name}. No process is left: {advice}.\n"
 
 
 async def test_the_only_cluster_that_runs_here_is_the_one_that_commands_speak_to(
