@@ -8,7 +8,7 @@ spec:
   securityContext: {runAsUser: 1000, runAsGroup: 1000}
   containers:
   - name: load
-    image: streamkeep:0.2.0
+    image: streamkeep:0.3.0.dev0
     command: [python, /scripts/load.py, "streamkeep.streamkeep.svc:7101", events]
     volumeMounts:
     - {name: scripts, mountPath: /scripts}
