@@ -35,6 +35,16 @@ async def test_a_released_cluster_reads_its_bucket_and_its_disk_as_one_log(bucke
         assert verified.objects and not verified.faults
 
 
+async def test_a_released_journal_brings_back_what_a_power_cut_took_from_the_segment(bucket, tmp_path):
+    [segment] = [
+        each for each in tmp_path.glob(f"broker-1/{TOPIC}-0.*/*.log") if LATER[0] in each.read_bytes()
+    ]
+    segment.write_bytes(b"")
+    async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.enable_tier(bucket, moved=True)
+        assert await values(cluster.bootstrap) == BACKED_UP + LATER
+
+
 async def test_a_released_backup_is_restored_into_a_new_cluster(bucket, tmp_path):
     (folder := tmp_path / "new").mkdir()
     async with Cluster(folder) as cluster, Client(cluster.bootstrap) as client:

@@ -1,10 +1,10 @@
 """The upgrade guide, from the last release and under small writes: `make trial NAME=upgrade`.
 
 The coordinators and three brokers are upgraded, rolled back and upgraded again, one at a time. Then the
-feature level is raised, all brokers are killed, and the last release must refuse their directories without
-changing them. Both releases' SDKs and librdkafka write throughout, and a group reads. In the end every
-acknowledged record must be at its offset, exactly once, and the replicas must be identical. The optional
-argument is the number of coordinators.
+feature level is raised, all brokers are killed, and the last release must refuse to run on their directories.
+Both releases' SDKs and librdkafka write throughout, and a group reads. In the end every acknowledged record
+must be at its offset, exactly once, and the replicas must be identical. The optional argument is the number
+of coordinators, and the variable RELEASE names another commit to upgrade from.
 """
 
 import asyncio
@@ -69,6 +69,7 @@ class Trial:
         self.cluster, self.admin, self.released = cluster, admin, released
         self.writers = []
         self.consumed = set()
+        self.released_journals = 0
 
     async def start_writers(self):
         native = self.cluster.bootstrap
@@ -108,7 +109,7 @@ class Trial:
 
     async def raise_the_level(self):
         print("raising the feature level", flush=True)
-        assert not self.journals(), "a journal was created while a rollback was still allowed"
+        assert len(self.journals()) == self.released_journals, "the journals changed before the level did"
         await eventually(self.admin.upgrade_features)
         await until(lambda: len(self.journals()) == 3, PATIENCE_S)
         await self.progress()
@@ -121,11 +122,15 @@ class Trial:
         process = await asyncio.create_subprocess_exec(
             *command, stdout=PIPE, stderr=PIPE, env=os.environ | self.released
         )
-        if await process.stdout.readline():
-            process.kill()
-        _, said = await process.communicate()
-        assert process.returncode > 0 and b"identity" in said, f"{RELEASE} was not refused: {said.decode()}"
-        assert files_under(directory) == before, f"{RELEASE} has changed {directory}"
+        try:
+            _, said = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+        finally:
+            if process.returncode is None:
+                process.kill()
+        # A release that has journals opens the directory, and learns of the level from the coordinators.
+        reason = b"feature level" if self.released_journals else b"identity"
+        assert process.returncode > 0 and reason in said, f"{RELEASE} was not refused: {said.decode()}"
+        assert self.released_journals or files_under(directory) == before, f"{RELEASE} changed {directory}"
 
     async def roll_back_too_late(self):
         print(f"starting {RELEASE} on the directories of a stopped broker, and of killed ones", flush=True)
@@ -160,6 +165,7 @@ class Trial:
     async def run(self):
         coordinators, brokers = list(self.cluster.coordinators.values()), list(self.cluster.brokers.values())
         await self.settle()
+        self.released_journals = len(self.journals())
         await self.roll("upgrading", coordinators + brokers, {})
         await self.roll(f"rolling back to {RELEASE}", brokers + coordinators, self.released)
         await self.roll("upgrading again", coordinators + brokers, {})

@@ -1,4 +1,4 @@
-"""The last release of Streamkeep, as a peer."""
+"""The last release of Streamkeep, as a peer. The variable RELEASE names another commit instead."""
 
 import os
 import subprocess
@@ -6,7 +6,7 @@ import subprocess
 from tests.bench.peers.streamkeep import Streamkeep
 from tests.support.source import ROOT
 
-RELEASE = "fb04c7dc"
+RELEASE = os.environ.get("RELEASE") or "7c3a2ed2"
 PACKAGES = ("protos", "common", "client", "coordinator", "broker")
 
 
