@@ -11,6 +11,17 @@ from typing import TypeAlias
 Shape: TypeAlias = "str | list[Shape] | Mapping[str, Shape]"
 
 _IDS: Shape = ["number"]
+_FINDING: Shape = {
+    "code": "text",
+    "severity": "text",
+    "topic": "text?",
+    "partition": "number?",
+    "group": "text?",
+    "item": "text?",
+    "start_offset": "number?",
+    "end_offset": "number?",
+    "text": "text",
+}
 _TOPIC_OUTCOME: Shape = {
     "name": "text",
     "id": "text?",
