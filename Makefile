@@ -4,14 +4,16 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.synced
 # uv searches HOME for its own Pythons and fails if HOME is unreadable, so it is given an empty directory.
-SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
+UV     := UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none
+SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
+TOOLS  := $(VENV)/publish
 CODE   := common client coordinator broker cli tests scripts examples
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	clean
+	site dist clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -23,6 +25,10 @@ $(STAMP): pyproject.toml uv.lock
 	@test -x $(BIN)/uv || $(BIN)/python -m pip install --quiet --no-cache-dir --disable-pip-version-check 'uv>=0.9'
 	@$(SYNC) --compile-bytecode
 	@$(BIN)/python -m compileall -q protos common client coordinator broker cli
+	@touch $@
+
+$(TOOLS)/.synced: $(STAMP)
+	@$(UV) UV_PROJECT_ENVIRONMENT=$(TOOLS) $(BIN)/uv sync --quiet --no-cache --frozen --python $(BIN)/python --only-group publish
 	@touch $@
 
 help: ## Show this list
@@ -65,6 +71,14 @@ docs: setup ## Regenerate the reference pages
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
 
+site: $(TOOLS)/.synced ## Build the manual into site/; a broken link fails it
+	rm -rf site
+	$(TOOLS)/bin/sphinx-build --quiet --fail-on-warning --conf-dir scripts/site --doctree-dir site/.doctrees . site
+	rm -r site/.doctrees
+
+dist: $(TOOLS)/.synced ## Build and check the source distribution and the wheels in dist/
+	$(UV) $(BIN)/python scripts/dist.py $(TOOLS)/bin
+
 protos: setup ## Regenerate the protobuf stubs
 	$(BIN)/python scripts/protos.py
 
@@ -101,7 +115,7 @@ kubernetes: setup ## Test the manifests on Kubernetes (TRIALS, STRICT, KUBECONFI
 	@$(BIN)/python -m tests.kubernetes
 
 clean: ## Remove .venv/ and all caches
-	rm -rf $(VENV) .bench .jars dist tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 include tests/bench/benchmarks.mk tests/trials.mk
