@@ -14,14 +14,11 @@ import logging
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Protocol
 
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager, RemovalPendingError
 from streamkeep_broker.log.partition_log import Key, PartitionLog
-from streamkeep_broker.mirroring.cuts import Cutter
 from streamkeep_broker.mirroring.state import MirrorIndex
-from streamkeep_broker.replication.damaged_replica_reset import DamagedReplicaReset
 from streamkeep_broker.replication.hints import leader_hint, not_hosted_error
 from streamkeep_broker.replication.image_changes import (
     affected_replicas,
@@ -36,8 +33,8 @@ from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.replica_logs import ReplicaLogs
 from streamkeep_broker.replication.replica_trouble import Damage
 from streamkeep_broker.replication.reports import ReplicaReports
+from streamkeep_broker.replication.runner import Following, ReplicaRunner
 from streamkeep_broker.replication.strays import remove_strays
-from streamkeep_broker.tier.elections import Takeovers, leaves_gap
 from streamkeep_broker.tier.tiers import Tiers
 from streamkeep_common.errors import (
     InvalidSettingError,
@@ -57,25 +54,7 @@ LOGS_AT_ONCE = 10
 """The number of logs created before yielding to the event loop. Each takes several system calls, and a
 topic may have ten thousand."""
 
-KEEP_INCOMPLETE_S = 10.0
-"""How long a log whose journal was lost is kept before it may be replaced by a copy of the leader's.
-
-The leader may have crashed too, and not be fenced yet. This log may then be the longest one that is left.
-"""
-
 _logger = logging.getLogger(__name__)
-
-
-class Following(Protocol):
-    """Replicates partitions from their leaders."""
-
-    def follow(self, partition: Partition, leader_id: int, address: str) -> None:
-        """Replicate the partition from this leader in its current leader epoch, unless already doing so."""
-        ...
-
-    def leave(self, partition: Partition, newer: LeaderHint | None) -> None:
-        """Stop replicating the partition. If `newer` names a new leader, the old leader is told about it."""
-        ...
 
 
 class Partitions:
@@ -108,12 +87,16 @@ class Partitions:
         call_soon = partial(call_soon_watched, on_failure=on_failure)
         self._cycle = CommitCycle(call_soon=call_soon, stamp_ms=logs.retention_clock.stamp_ms)
         self._replica_logs = ReplicaLogs(logs, broker_id=broker_id)
-        self._replica_reset = DamagedReplicaReset(
-            logs, clock=clock, on_reset=self._replica_was_reset, on_end=self._rehost, on_failure=on_failure
+        self._runner = ReplicaRunner(
+            logs=logs,
+            clock=clock,
+            broker_id=broker_id,
+            following=following,
+            reports=reports,
+            reconsider=self.reconsider,
+            on_failure=on_failure,
         )
         self._mirrors = MirrorIndex()
-        self._cutter = Cutter(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)
-        self._takeovers = Takeovers(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)
         self._image = ClusterImage()
         self._partitions: dict[Key, Partition] = {}
         self._failed: dict[Key, StreamkeepError] = {}
@@ -122,10 +105,6 @@ class Partitions:
         self._new_directories: set[Key] = set()
         """The replicas whose logs could not yet be created in their newly assigned log directories."""
         self._more_is_due = False
-        self._withheld: dict[Key, None] = {}
-        """Elected replicas that must not lead yet because their data is lost; see `ReplicaTrouble`."""
-        self._kept: dict[Key, asyncio.TimerHandle] = {}
-        """The replicas that are not reset before their timer fires; see `KEEP_INCOMPLETE_S`."""
         self._pending_logs: dict[Key, tuple[PartitionImage, bool]] = {}
         """Replicas whose logs have not been created yet. Each maps to the partition metadata that first
         assigned it to this broker, and to whether that assignment named a new log directory."""
@@ -147,7 +126,7 @@ class Partitions:
             self._create_pending_log(key)
         found = self._partitions.get(key)
         if found is None and key in self._failed:
-            self._rehost(key)
+            self.reconsider(key)
             found = self._partitions.get(key)
         if found is None:
             failed = self._failed.get(key)
@@ -269,8 +248,6 @@ class Partitions:
 
         `image` is the metadata for opening the log. If `newest` is given, it decides the role instead.
         """
-        if self._replica_reset.is_busy(_key(image)):
-            return  # `_rehost` is called when the reset ends
         partition = self._partitions.get(_key(image))
         if partition is not None and not self._replica_logs.is_in_assigned_directory(partition.log, image):
             self._retire(image, self._not_hosted_here(image))
@@ -300,9 +277,8 @@ class Partitions:
             self._reports.damaged(partition, Damage.LOST)
         elif hosted.log.defects:
             self._reports.damaged(partition)
-            if self._logs.is_incomplete(hosted.log) and key not in self._kept:
-                loop = asyncio.get_running_loop()
-                self._kept[key] = loop.call_later(KEEP_INCOMPLETE_S, self._stop_keeping, key)
+            if self._logs.is_incomplete(hosted.log):
+                self._runner.keep_incomplete(hosted.log)
         return partition
 
     def _make_partition(self, log: PartitionLog) -> Partition:
@@ -316,65 +292,27 @@ class Partitions:
         )
         partition.on_isr_due = self._on_isr_due
         partition.on_damaged = self._reports.damaged
+        partition.on_truncated = self.reconsider
         partition.on_leadership = self.on_leadership
         return partition
 
     def _assign(self, partition: Partition, image: PartitionImage) -> None:
-        """Make the replica a leader or a follower, as the partition's metadata says.
-
-        A damaged replica may be emptied first, and a mirror topic's replica may be truncated first.
-        """
-        hint = leader_hint(self._image, image)
-        self._reports.image_changed(partition, image)
-        trouble = self._reports.trouble(partition)
-        part = image
-        if image.leader == self._broker_id and trouble.must_not_lead:
-            part = image._replace(leader=0)
-            self._withheld[partition.log.key] = None
-        elif image.leader == self._broker_id:
-            self._logs.forget_loss(partition.log)
+        """Give the replica its topic's mirroring and tiering state, and have it take its next step."""
         mirror = self._mirrors.find(self._image.topics[image.topic_id], image.partition)
         if mirror is not None:
             partition.set_mirror(mirror)
-        is_cut_due = mirror is not None and self._cutter.is_due(partition.log, mirror)
         self._update_tier(partition)
-        is_takeover_due = not is_cut_due and self._is_takeover_due(partition, part)
-        must_wait = is_cut_due or is_takeover_due
-        partition.apply(part._replace(leader=0) if must_wait else part, hint, brokers=self._image.brokers)
-        if self._takeovers.is_busy(partition.log):
-            return  # `_rehost` is called when it ends
-        if trouble.may_be_reset and image.leader and self._can_reset(partition.log):
-            self._following.leave(partition, None)
-            partition.end_readers(self._not_hosted_here(image))
-            self._replica_reset.begin(partition.log)
-        elif mirror is not None and is_cut_due:
-            self._following.leave(partition, None if image.leader == self._broker_id else hint)
-            if partition.log.key not in self._withheld:
-                self._cutter.begin(partition, mirror.cuts)
-        elif image.leader == self._broker_id or hint is None or trouble.must_not_follow:
-            self._following.leave(partition, hint)
-            if is_takeover_due and partition.tier is not None:
-                self._takeovers.begin(partition.tier)
-        else:
-            self._following.follow(partition, image.leader, hint.address)
+        self._runner.advance(partition, image, leader_hint(self._image, image), brokers=self._image.brokers)
+
+    def reconsider(self, key: Key) -> None:
+        """Open the replica if necessary, and decide its next step again, because one of its facts changed."""
+        image = self._image.partition(*key)
+        if image is not None and self._broker_id in image.replicas and key not in self._pending_logs:
+            self._host(image)
 
     def _update_tier(self, partition: Partition) -> None:
         if self.tiers is not None:
             partition.tier = self.tiers.update(partition, self._image)
-
-    def _is_takeover_due(self, partition: Partition, image: PartitionImage) -> bool:
-        """Return whether the replica has just been elected, and its log may not continue the bucket's."""
-        tier, log = partition.tier, partition.log
-        is_leading = partition.leads and partition.leader_epoch == image.leader_epoch
-        if tier is None or image.leader != self._broker_id or is_leading:
-            return False
-        if self._takeovers.is_busy(log) or self._takeovers.is_due(tier):
-            return True
-        if tier.serves and tier.is_settled:
-            log.advance_high_watermark(tier.pointer.end_offset)  # only committed records get there
-            if leaves_gap(log, tier.pointer):
-                self._reports.damaged(partition)
-        return False
 
     def _change_settings(self, topic: TopicImage) -> None:
         try:
@@ -424,35 +362,6 @@ class Partitions:
         if delta.before.cluster_epoch != delta.after.cluster_epoch:
             remove_strays(self._logs, self._image, self._broker_id)
 
-    # --- damaged replicas ---
-
-    def reports_accepted(self) -> None:
-        """Reconsider the elected replicas that were kept from leading until the coordinator knew of their
-        data loss.
-        """
-        withheld, self._withheld = self._withheld, {}
-        for key in withheld:
-            self._rehost(key)
-
-    def reset_allowed(self, partition: Partition) -> None:
-        """Empty a damaged replica's log if possible.
-
-        Called when the coordinator has confirmed that other replicas have the data.
-        """
-        self._rehost(partition.log.key)
-
-    def _can_reset(self, log: PartitionLog) -> bool:
-        return log.key not in self._kept and not self._logs.directory_of(log).is_offline
-
-    def _stop_keeping(self, key: Key) -> None:
-        del self._kept[key]
-        self._rehost(key)
-
-    def _replica_was_reset(self, key: Key) -> None:
-        partition = self._partitions.get(key)
-        if partition is not None:
-            self._reports.repaired(partition)
-
     # --- disk and process events ---
 
     def storage_failed(self, directory: LogDirectory) -> None:
@@ -464,12 +373,7 @@ class Partitions:
     def storage_recovered(self) -> None:
         """Try again to open the replicas that failed to open, now that a log directory is usable again."""
         for key in list(self._failed):
-            self._rehost(key)
-
-    def _rehost(self, key: Key) -> None:
-        image = self._image.partition(*key)
-        if image is not None and self._broker_id in image.replicas:
-            self._host(image)
+            self.reconsider(key)
 
     def resign_all(self, error: StreamkeepError) -> None:
         """Resign from all partitions at shutdown, failing their pending requests with `error`."""
@@ -477,13 +381,9 @@ class Partitions:
             partition.resign(error)
 
     async def stop(self) -> None:
-        """Stop creating new replicas' logs, and cancel mirror truncations and resets of damaged replicas."""
+        """Stop creating new replicas' logs, and cancel the repairs of replicas."""
         self._pending_logs.clear()
-        for timer in self._kept.values():
-            timer.cancel()
-        await self._cutter.stop()
-        await self._takeovers.stop()
-        await self._replica_reset.stop()
+        await self._runner.stop()
 
     def _not_hosted_here(self, image: PartitionImage) -> NotLeaderError:
         topic = self._image.topics[image.topic_id]

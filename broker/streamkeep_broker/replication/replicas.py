@@ -53,14 +53,13 @@ class Replicas:
         on_failure: Callable[[Exception], None],
     ) -> None:
         self._on_failure = on_failure
-        self._on_reported = on_reported
         self.reports = ReplicaReports(
             broker_id=settings.id,
             coordinator=coordinator,
             clock=clock,
             rng=rng,
-            on_reset_allowed=self._reset_allowed,
-            on_reported=self._reports_accepted,
+            on_accepted=self._report_accepted,
+            on_reported=on_reported,
         )
         self.following = FollowingReplicas(
             logs=logs,
@@ -130,12 +129,8 @@ class Replicas:
         self.proposer.session_opened()
         self.reports.session_opened()
 
-    def _reset_allowed(self, partition: Partition) -> None:
-        self.partitions.reset_allowed(partition)
-
-    def _reports_accepted(self) -> None:
-        self.partitions.reports_accepted()
-        self._on_reported()
+    def _report_accepted(self, partition: Partition) -> None:
+        self.partitions.reconsider(partition.log.key)
 
     def _isr_due(self, partition: Partition) -> None:
         self.proposer.due(partition)

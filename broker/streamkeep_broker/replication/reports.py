@@ -35,8 +35,8 @@ _logger = logging.getLogger(__name__)
 class ReplicaReports:
     """Reports damaged replicas, and the log end offsets of leaderless partitions, to the coordinator.
 
-    `on_reset_allowed` is called for a damaged replica when the coordinator confirms that other replicas have
-    its data. `on_reported` is called after each response from the coordinator.
+    `on_accepted` is called for each replica whose report the coordinator has accepted, which may allow it to
+    lead or to be reset. `on_reported` is called after each response from the coordinator.
     """
 
     def __init__(
@@ -46,12 +46,12 @@ class ReplicaReports:
         coordinator: ActiveCoordinator,
         clock: Clock,
         rng: random.Random,
-        on_reset_allowed: Callable[[Partition], None],
+        on_accepted: Callable[[Partition], None],
         on_reported: Callable[[], None],
     ) -> None:
         self._broker_id = broker_id
         self._coordinator = coordinator
-        self._on_may_copy_anew = on_reset_allowed
+        self._on_accepted = on_accepted
         self._on_reported = on_reported
         self._troubles: dict[Partition, ReplicaTrouble] = {}
         self._session = 0
@@ -205,6 +205,5 @@ class ReplicaReports:
             may_copy_anew=outcome.may_copy_anew,
         )
         self._drop_if_over(partition)
-        if outcome.may_copy_anew:
-            self._on_may_copy_anew(partition)
+        self._on_accepted(partition)
         return True

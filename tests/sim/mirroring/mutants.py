@@ -8,7 +8,7 @@ from streamkeep.mirror.operations.failover import Promotion
 from streamkeep_broker.groups import offsets
 from streamkeep_broker.log.background.cleaner import Cleaner
 from streamkeep_broker.log.producers.producer_states import ProducerStates
-from streamkeep_broker.mirroring.cuts import Cutter
+from streamkeep_broker.replication import runner
 from streamkeep_broker.services.restore_points import _Attempt
 from streamkeep_common.topics import TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.metadata_pb2 import CUT_TAIL, MirrorCut
@@ -57,14 +57,14 @@ def compact_past_the_point():
 
 
 def lead_without_cutting():
-    rightly = Cutter.begin
+    rightly = runner.apply_cuts
 
-    def begin(self, replica, cuts):
+    async def apply_cuts(logs, log, cuts):
         """The replica notes the cuts as applied, but at an offset that its log never reaches."""
         harmless = [MirrorCut(offset=2**62, kind=CUT_TAIL, leader_epoch=each.leader_epoch) for each in cuts]
-        rightly(self, replica, harmless)
+        await rightly(logs, log, harmless)
 
-    return patch.object(Cutter, "begin", begin)
+    return patch.object(runner, "apply_cuts", apply_cuts)
 
 
 def before_the_oracle(seed):

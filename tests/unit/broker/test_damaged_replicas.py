@@ -6,9 +6,8 @@ from unittest import mock
 
 from streamkeep.consumer.partition_reader import PartitionReader
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.partition_log import Key, PartitionLog
 from streamkeep_broker.log.segment import recent_frames
-from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import CorruptDataError, StorageFailedError
 from streamkeep_common.image import apply
 from streamkeep_common.methods import HASH_REPLICAS
@@ -204,7 +203,7 @@ async def test_an_answer_that_comes_while_a_replica_is_put_aside_does_not_put_it
 
     async def hear_it_again(log: PartitionLog) -> None:
         tried.append(log)
-        node.broker.partitions.reset_allowed(node.partition)
+        node.broker.partitions.reconsider(log.key)
         await cluster.client.clock.sleep(1)
         await put_it_aside(log)
 
@@ -230,14 +229,14 @@ async def test_a_replica_that_is_taken_away_just_when_it_was_to_be_copied_anew_i
     cluster.coordinator._drop = lambda *_: True  # nor the new leader epoch that a report brings
     removal = MetadataRecord(topic_removed=TopicRemovedRecord(topic_id=TOPIC))
     image, partitions = node.broker.watch.image, node.broker.partitions
-    reset_allowed, begun = partitions.reset_allowed, []
+    reconsider, begun = partitions.reconsider, []
 
-    def begin_anew_and_delete(partition: Partition) -> None:
-        begun.append(partition)
-        reset_allowed(partition)
+    def begin_anew_and_delete(key: Key) -> None:
+        begun.append(key)
+        reconsider(key)
         partitions.apply_entry(apply(image, [removal], image.index + 1)[1])
 
-    partitions.reset_allowed = begin_anew_and_delete  # type: ignore[method-assign]
+    partitions.reconsider = begin_anew_and_delete  # type: ignore[method-assign]
     node.machine.process.call(lambda: node.broker.replicas.reports.damaged(node.partition))
     await cluster.until(lambda: bool(begun) and not len(partitions))
     await cluster.client.clock.sleep(1)

@@ -206,7 +206,7 @@ class FollowingReplica:
         self._state.leave()
         self._link = None
         if not self._truncator.is_busy:
-            self._release_log()
+            self._on_idle(self.partition)
 
     async def settled(self) -> None:
         """Wait until no truncation is in progress."""
@@ -367,11 +367,8 @@ class FollowingReplica:
         if self._state.follows:
             self._carry_out(instruction)
         else:
-            self._release_log()
-
-    def _release_log(self) -> None:
-        self._on_idle(self.partition)
-        self.partition.lead_if_elected()
+            self._on_idle(self.partition)
+            self.partition.on_truncated(self._log.key)
 
     def _retry(self) -> None:
         """Subscribe to the leader again after a backoff.

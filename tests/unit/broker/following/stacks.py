@@ -15,6 +15,8 @@ from streamkeep_broker.replication.following.following_replicas import Following
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pushing.replicate import ReplicateService
+from streamkeep_broker.replication.reports import ReplicaReports
+from streamkeep_broker.replication.runner import ReplicaRunner
 from streamkeep_common.errors import UnknownTopicError
 from streamkeep_common.image import BrokerImage, PartitionImage
 from streamkeep_common.methods import REPLICATE, REPLICATION_SERVICE
@@ -175,8 +177,10 @@ class Stack:
             on_damaged=self.damaged.append,
             on_failure=self.failures.append,
         )
+        self._runner, self._images = self._new_runner(), {}
         for number in range(self._cluster.partitions):
             self.hosted.partitions[number] = self._host(number)
+            self.hosted.partitions[number].on_truncated = self._reconsider
         self.service = ReplicateService(
             partitions=cast(Partitions, self.hosted),
             clock=machine.clock,
@@ -188,6 +192,29 @@ class Stack:
         )
         service = Service(name=REPLICATION_SERVICE, unary={}, streams={REPLICATE: self.service.handle})
         self._listener = await machine.network.serve(self.address, [service])
+
+    def _new_runner(self) -> ReplicaRunner:
+        never_sent = ReplicaReports(
+            broker_id=self.id,
+            coordinator=None,
+            clock=self.machine.clock,
+            rng=self.machine.rng,
+            on_accepted=lambda _: None,
+            on_reported=lambda: None,
+        )
+        return ReplicaRunner(
+            logs=self.logs,
+            clock=self.machine.clock,
+            broker_id=self.id,
+            following=self.following,
+            reports=never_sent,
+            reconsider=self._reconsider,
+            on_failure=self.failures.append,
+        )
+
+    def _reconsider(self, key: tuple[bytes, int]) -> None:
+        if self.logs.get(*key) is not None:
+            self._apply(self._images[key[1]])
 
     def _host(self, number: int) -> Partition:
         log = self.logs.get(TOPIC_ID, number)
@@ -214,12 +241,8 @@ class Stack:
 
     def _apply(self, image: PartitionImage) -> None:
         partition = self.hosted.partitions[image.partition]
-        hint = self._cluster.hint(image)
-        partition.apply(image, hint, brokers=self._cluster.brokers())
-        if image.leader == self.id or hint is None:
-            self.following.leave(partition, hint)
-        else:
-            self.following.follow(partition, image.leader, hint.address)
+        self._images[image.partition] = image
+        self._runner.advance(partition, image, self._cluster.hint(image), brokers=self._cluster.brokers())
 
 
 class Stacks:

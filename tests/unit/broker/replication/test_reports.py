@@ -101,7 +101,7 @@ def told_at_last(
             coordinator=cast(ActiveCoordinator, coordinator),
             clock=cast(Clock, simulation.machine("broker").clock),
             rng=random.Random(1),
-            on_reset_allowed=lambda _: None,
+            on_accepted=lambda _: None,
             on_reported=lambda: None,
         )
         failures: list[Exception] = []
