@@ -1216,6 +1216,8 @@ class LogDir(_message.Message):
     FREE_BYTES_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
     ORPHANED_LOGS_FIELD_NUMBER: _builtins.int
+    FILE_SYSTEM_FIELD_NUMBER: _builtins.int
+    MIN_FREE_BYTES_FIELD_NUMBER: _builtins.int
     directory_id: _builtins.bytes
     """16 bytes, generated when the directory was first used."""
     path: _builtins.str
@@ -1228,6 +1230,12 @@ class LogDir(_message.Message):
     """Size of the file system in bytes."""
     free_bytes: _builtins.int
     """Free bytes of the file system."""
+    file_system: _builtins.str
+    """Equal for all directories on one file system, also of different brokers, until the machine restarts; empty =
+    unknown.
+    """
+    min_free_bytes: _builtins.int
+    """The broker's min_free_bytes: with less free space, the directory rejects appends."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogDirReplica]:
         """The replicas in the directory, sorted by topic and partition."""
@@ -1247,10 +1255,12 @@ class LogDir(_message.Message):
         free_bytes: _builtins.int = ...,
         replicas: _abc.Iterable[Global___LogDirReplica] | None = ...,
         orphaned_logs: _abc.Iterable[_builtins.str] | None = ...,
+        file_system: _builtins.str = ...,
+        min_free_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "free_bytes", b"free_bytes", "orphaned_logs", b"orphaned_logs", "path", b"path", "reason", b"reason", "replicas", b"replicas", "state", b"state", "total_bytes", b"total_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "file_system", b"file_system", "free_bytes", b"free_bytes", "min_free_bytes", b"min_free_bytes", "orphaned_logs", b"orphaned_logs", "path", b"path", "reason", b"reason", "replicas", b"replicas", "state", b"state", "total_bytes", b"total_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -297,6 +297,7 @@ class PartitionInfo(_message.Message):
     REMOVING_REPLICAS_FIELD_NUMBER: _builtins.int
     LAST_MEMBERS_FIELD_NUMBER: _builtins.int
     DIRECTORY_IDS_FIELD_NUMBER: _builtins.int
+    MOVE_RATE_BYTES_FIELD_NUMBER: _builtins.int
     partition: _builtins.int
     """The partition number, from 0."""
     leader: _builtins.int
@@ -305,6 +306,8 @@ class PartitionInfo(_message.Message):
     """The leader epoch, at least 1."""
     partition_epoch: _builtins.int
     """The partition epoch, at least 1."""
+    move_rate_bytes: _builtins.int
+    """The bytes per second at which each of `adding_replicas` catches up; 0 = no limit of its own."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Broker ids, the preferred leader first."""
@@ -347,10 +350,11 @@ class PartitionInfo(_message.Message):
         removing_replicas: _abc.Iterable[_builtins.int] | None = ...,
         last_members: _abc.Iterable[_builtins.int] | None = ...,
         directory_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        move_rate_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "directory_ids", b"directory_ids", "elr", b"elr", "isr", b"isr", "last_members", b"last_members", "leader", b"leader", "leader_epoch", b"leader_epoch", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "directory_ids", b"directory_ids", "elr", b"elr", "isr", b"isr", "last_members", b"last_members", "leader", b"leader", "leader_epoch", b"leader_epoch", "move_rate_bytes", b"move_rate_bytes", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -365,22 +369,26 @@ class TopicSetting(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     VALUE_FIELD_NUMBER: _builtins.int
     IS_DEFAULT_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """A name from the table of topic settings."""
     value: _builtins.str
     """Canonical text."""
     is_default: _builtins.bool
-    """The topic does not override the setting, so `value` is the default."""
+    """`value` is the built-in default. Otherwise a copy of the topic in another cluster needs it as an override."""
+    source: _settings_pb2.SettingSource.ValueType
+    """Where the value comes from. A coordinator that has no cluster-wide defaults leaves it unspecified."""
     def __init__(
         self,
         *,
         name: _builtins.str = ...,
         value: _builtins.str = ...,
         is_default: _builtins.bool = ...,
+        source: _settings_pb2.SettingSource.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_default", b"is_default", "name", b"name", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_default", b"is_default", "name", b"name", "source", b"source", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1017,6 +1025,168 @@ class AlterTopicSettingsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AlterTopicSettingsResponse: _TypeAlias = AlterTopicSettingsResponse  # noqa: Y015
+
+@_typing.final
+class AlterTopicDefaultsRequest(_message.Message):
+    """Changes to the cluster-wide topic defaults, applied atomically."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SetEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class KafkaConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    SET_FIELD_NUMBER: _builtins.int
+    UNSET_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    UNSET_KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    @_builtins.property
+    def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """New defaults by name; units are understood (7d, 1GiB)."""
+
+    @_builtins.property
+    def unset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Names of defaults to remove."""
+
+    @_builtins.property
+    def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Broker configs as a Kafka client gave them (see MetadataRecord.cluster_kafka_config). A default that is set or
+        unset without its entry here loses the text that it had.
+        """
+
+    @_builtins.property
+    def unset_kafka_configs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Names of Kafka configs whose text to forget."""
+
+    def __init__(
+        self,
+        *,
+        set: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        unset: _abc.Iterable[_builtins.str] | None = ...,
+        validate_only: _builtins.bool = ...,
+        kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        unset_kafka_configs: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kafka_configs", b"kafka_configs", "set", b"set", "unset", b"unset", "unset_kafka_configs", b"unset_kafka_configs", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterTopicDefaultsRequest: _TypeAlias = AlterTopicDefaultsRequest  # noqa: Y015
+
+@_typing.final
+class AlterTopicDefaultsResponse(_message.Message):
+    """What the new defaults do to the existing topics, also with validate_only."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    METADATA_INDEX_FIELD_NUMBER: _builtins.int
+    CHANGED_TOPICS_FIELD_NUMBER: _builtins.int
+    RISKS_FIELD_NUMBER: _builtins.int
+    metadata_index: _builtins.int
+    """The metadata index at which the change takes effect; 0 with validate_only."""
+    changed_topics: _builtins.int
+    """The number of topics in which a value in effect changes."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """Why nothing was changed; absent on success."""
+
+    @_builtins.property
+    def risks(self) -> _containers.RepeatedCompositeFieldContainer[Global___DefaultsRisk]:
+        """The ways in which topics may lose records or refuse writes because of the change."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        metadata_index: _builtins.int = ...,
+        changed_topics: _builtins.int = ...,
+        risks: _abc.Iterable[Global___DefaultsRisk] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_topics", b"changed_topics", "error", b"error", "metadata_index", b"metadata_index", "risks", b"risks"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterTopicDefaultsResponse: _TypeAlias = AlterTopicDefaultsResponse  # noqa: Y015
+
+@_typing.final
+class DefaultsRisk(_message.Message):
+    """One risk of a change to the defaults."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SETTING_FIELD_NUMBER: _builtins.int
+    EFFECT_FIELD_NUMBER: _builtins.int
+    TOPIC_COUNT_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    setting: _builtins.str
+    """The setting that causes it."""
+    effect: _builtins.str
+    """What may happen, such as "deletes older records"."""
+    topic_count: _builtins.int
+    """The number of topics at risk."""
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The first 1000 of their names, sorted, less those that the caller may not describe."""
+
+    def __init__(
+        self,
+        *,
+        setting: _builtins.str = ...,
+        effect: _builtins.str = ...,
+        topic_count: _builtins.int = ...,
+        topics: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["effect", b"effect", "setting", b"setting", "topic_count", b"topic_count", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DefaultsRisk: _TypeAlias = DefaultsRisk  # noqa: Y015
 
 @_typing.final
 class ListTopicsRequest(_message.Message):
@@ -1794,7 +1964,7 @@ class ExplicitPlan(_message.Message):
     RATE_BYTES_FIELD_NUMBER: _builtins.int
     rate_bytes: _builtins.int
     """The bytes per second at which each new replica catches up, in addition to new writes; 0 = no limit of its own.
-    Needs feature level 11.
+    Needs feature level 11. If present, it also replaces the rate of a partition that is already moving to its target.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionTarget]:
@@ -1804,13 +1974,15 @@ class ExplicitPlan(_message.Message):
         self,
         *,
         partitions: _abc.Iterable[Global___PartitionTarget] | None = ...,
-        rate_bytes: _builtins.int = ...,
+        rate_bytes: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes", "rate_bytes", b"rate_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "rate_bytes", b"rate_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes", "partitions", b"partitions", "rate_bytes", b"rate_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__rate_bytes: _TypeAlias = _typing.Literal["rate_bytes"]  # noqa: Y015
+    _WhichOneofArgType__rate_bytes: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_bytes) -> _WhichOneofReturnType__rate_bytes | None: ...
 
 Global___ExplicitPlan: _TypeAlias = ExplicitPlan  # noqa: Y015
 

@@ -176,6 +176,11 @@ class AdminServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsResponse.FromString,
                 _registered_method=True)
+        self.AlterTopicDefaults = channel.unary_unary(
+                '/streamkeep.v1.AdminService/AlterTopicDefaults',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsResponse.FromString,
+                _registered_method=True)
         self.ListTopics = channel.unary_unary(
                 '/streamkeep.v1.AdminService/ListTopics',
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.ListTopicsRequest.SerializeToString,
@@ -286,6 +291,13 @@ class AdminServiceServicer:
 
     def AlterTopicSettings(self, request, context):
         """Sets and unsets settings of topics; they apply at once.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AlterTopicDefaults(self, request, context):
+        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -427,6 +439,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.AlterTopicSettings,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsResponse.SerializeToString,
+            ),
+            'AlterTopicDefaults': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterTopicDefaults,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsResponse.SerializeToString,
             ),
             'ListTopics': grpc.unary_unary_rpc_method_handler(
                     servicer.ListTopics,
@@ -619,6 +636,33 @@ class AdminService:
             '/streamkeep.v1.AdminService/AlterTopicSettings',
             streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AlterTopicDefaults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/AlterTopicDefaults',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTopicDefaultsResponse.FromString,
             options,
             channel_credentials,
             insecure,

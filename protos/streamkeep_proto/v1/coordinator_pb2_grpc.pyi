@@ -89,6 +89,8 @@ class AdminServiceStub:
     """Adds partitions to topics. Afterwards, keys may map to different partitions."""
     AlterTopicSettings: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicSettingsRequest, _coordinator_pb2.AlterTopicSettingsResponse]
     """Sets and unsets settings of topics; they apply at once."""
+    AlterTopicDefaults: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicDefaultsRequest, _coordinator_pb2.AlterTopicDefaultsResponse]
+    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
     ListTopics: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.ListTopicsRequest, _coordinator_pb2.ListTopicsResponse]
     """Lists topics with their partition counts and replication factors."""
     DescribeTopics: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTopicsRequest, _coordinator_pb2.DescribeTopicsResponse]
@@ -141,6 +143,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Adds partitions to topics. Afterwards, keys may map to different partitions."""
     AlterTopicSettings: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicSettingsRequest, _coordinator_pb2.AlterTopicSettingsResponse]  # type: ignore[assignment]
     """Sets and unsets settings of topics; they apply at once."""
+    AlterTopicDefaults: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicDefaultsRequest, _coordinator_pb2.AlterTopicDefaultsResponse]  # type: ignore[assignment]
+    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
     ListTopics: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.ListTopicsRequest, _coordinator_pb2.ListTopicsResponse]  # type: ignore[assignment]
     """Lists topics with their partition counts and replication factors."""
     DescribeTopics: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTopicsRequest, _coordinator_pb2.DescribeTopicsResponse]  # type: ignore[assignment]
@@ -214,6 +218,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterTopicSettingsResponse, _abc.Awaitable[_coordinator_pb2.AlterTopicSettingsResponse]]:
         """Sets and unsets settings of topics; they apply at once."""
+
+    @_abc_1.abstractmethod
+    def AlterTopicDefaults(
+        self,
+        request: _coordinator_pb2.AlterTopicDefaultsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.AlterTopicDefaultsResponse, _abc.Awaitable[_coordinator_pb2.AlterTopicDefaultsResponse]]:
+        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
 
     @_abc_1.abstractmethod
     def ListTopics(

@@ -261,6 +261,9 @@ class MetadataRecord(_message.Message):
     TIER_STORE_FIELD_NUMBER: _builtins.int
     TIER_FIELD_NUMBER: _builtins.int
     TIER_FOLDER_FIELD_NUMBER: _builtins.int
+    TOPIC_DEFAULT_FIELD_NUMBER: _builtins.int
+    COORDINATOR_DEFAULTS_FIELD_NUMBER: _builtins.int
+    CLUSTER_KAFKA_CONFIG_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -359,6 +362,20 @@ class MetadataRecord(_message.Message):
     def tier_folder(self) -> Global___TierFolderRecord:
         """The folder of a deleted topic."""
 
+    @_builtins.property
+    def topic_default(self) -> Global___SettingRecord:
+        """A cluster-wide default of a topic setting; topic_id is empty. From feature level 15 on, as are the next two."""
+
+    @_builtins.property
+    def coordinator_defaults(self) -> Global___CoordinatorDefaultsRecord:
+        """The topic defaults that come from the coordinators' settings."""
+
+    @_builtins.property
+    def cluster_kafka_config(self) -> Global___SettingRecord:
+        """A broker config under Kafka's name, with the text that a Kafka client gave it; topic_id is empty. The name of
+        one that applies to a single broker ends in `@` and its id. Only replication throttles have an effect.
+        """
+
     def __init__(
         self,
         *,
@@ -386,12 +403,15 @@ class MetadataRecord(_message.Message):
         tier_store: Global___TierStoreRecord | None = ...,
         tier: Global___TierRecord | None = ...,
         tier_folder: Global___TierFolderRecord | None = ...,
+        topic_default: Global___SettingRecord | None = ...,
+        coordinator_defaults: Global___CoordinatorDefaultsRecord | None = ...,
+        cluster_kafka_config: Global___SettingRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -965,6 +985,32 @@ class SettingRecord(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
 
 Global___SettingRecord: _TypeAlias = SettingRecord  # noqa: Y015
+
+@_typing.final
+class CoordinatorDefaultsRecord(_message.Message):
+    """Replaces the topic defaults that come from the coordinators' settings, which lie beneath the cluster-wide ones.
+    A topic whose value would change gets its old value as an override.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___SettingRecord]:
+        """The defaults that differ from the built-in ones, sorted by name; topic_id is empty."""
+
+    def __init__(
+        self,
+        *,
+        settings: _abc.Iterable[Global___SettingRecord] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CoordinatorDefaultsRecord: _TypeAlias = CoordinatorDefaultsRecord  # noqa: Y015
 
 @_typing.final
 class ProducerIdsRecord(_message.Message):

@@ -40,6 +40,10 @@ class _SettingSourceEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Setting
     """The environment of the process."""
     FROM_FLAG: _SettingSource.ValueType  # 5
     """The command line of the process."""
+    FROM_CLUSTER: _SettingSource.ValueType  # 6
+    """A cluster-wide topic default."""
+    FROM_COORDINATOR: _SettingSource.ValueType  # 7
+    """A `default_*` setting of the coordinators."""
 
 class SettingSource(_SettingSource, metaclass=_SettingSourceEnumTypeWrapper):
     """The source of a setting's value."""
@@ -56,6 +60,10 @@ FROM_ENVIRONMENT: SettingSource.ValueType  # 4
 """The environment of the process."""
 FROM_FLAG: SettingSource.ValueType  # 5
 """The command line of the process."""
+FROM_CLUSTER: SettingSource.ValueType  # 6
+"""A cluster-wide topic default."""
+FROM_COORDINATOR: SettingSource.ValueType  # 7
+"""A `default_*` setting of the coordinators."""
 Global___SettingSource: _TypeAlias = SettingSource  # noqa: Y015
 
 @_typing.final
@@ -73,6 +81,7 @@ class DescribedSetting(_message.Message):
     DOCUMENTATION_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The setting's name, as listed in docs/reference/settings.md."""
     value: _builtins.str
@@ -82,7 +91,9 @@ class DescribedSetting(_message.Message):
     origin: _builtins.str
     """The file, environment variable or flag that set the value; empty for other sources."""
     default_value: _builtins.str
-    """The default value as canonical text; absent if the setting is required."""
+    """The default value as canonical text; absent if the setting is required. For a topic, it is the value that the
+    topic would have without an override.
+    """
     type: _builtins.str
     """A human-readable description of the accepted values."""
     documentation: _builtins.str
@@ -91,6 +102,8 @@ class DescribedSetting(_message.Message):
     """Changing the setting requires a restart."""
     secret: _builtins.bool
     """The value is never shown."""
+    problem: _builtins.str
+    """Why the process cannot use the file that the setting names, as it is now; empty if it can."""
     def __init__(
         self,
         *,
@@ -103,10 +116,11 @@ class DescribedSetting(_message.Message):
         documentation: _builtins.str = ...,
         read_only: _builtins.bool = ...,
         secret: _builtins.bool = ...,
+        problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value", "documentation", b"documentation", "name", b"name", "origin", b"origin", "read_only", b"read_only", "secret", b"secret", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value", "documentation", b"documentation", "name", b"name", "origin", b"origin", "problem", b"problem", "read_only", b"read_only", "secret", b"secret", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__default_value: _TypeAlias = _typing.Literal["default_value"]  # noqa: Y015
     _WhichOneofArgType__default_value: _TypeAlias = _typing.Literal["_default_value", b"_default_value"]  # noqa: Y015
