@@ -1,8 +1,7 @@
-"""Draw the roles of a Raft node into its document from the table in code, or check that the drawing is
-fresh.
+"""Write the transitions between the roles of a Raft node into its document, from the table in code.
 
-`python scripts/state_diagram.py` writes it between `<!-- roles -->` and `<!-- /roles -->`; with `--check` the
-exit status is 1 if it differs.
+`python scripts/state_diagram.py` writes them between `<!-- roles -->` and `<!-- /roles -->`; with `--check`
+the exit status is 1 if they differ.
 """
 
 from __future__ import annotations
@@ -16,24 +15,17 @@ from streamkeep_coordinator.raft.roles import TRANSITIONS, Role
 DOCUMENT = ROOT / "docs" / "internals" / "quorum.md"
 
 
-def diagram() -> str:
+def table() -> str:
     arrows: dict[tuple[Role, Role], list[str]] = {}
     for (role, event), following in TRANSITIONS.items():
         arrows.setdefault((role, following), []).append(event.value)
-    lines = [f"    {_name(role)}: {role.value}" for role in Role]
-    lines.append(f"    [*] --> {_name(Role.FOLLOWER)}: starts")
-    for (role, following), events in arrows.items():
-        lines += [f"    {_name(role)} --> {_name(following)}: {event}" for event in events]
-    return "\n".join(["```mermaid", "stateDiagram-v2", *lines, "```", ""])
-
-
-def _name(role: Role) -> str:
-    return role.name.title().replace("_", "")
+    rows = [f"| {old.value} | {new.value} | {'; '.join(events)} |" for (old, new), events in arrows.items()]
+    return "\n".join(["| from | to | when |", "|---|---|---|", *rows, "", ""])
 
 
 def main() -> int:
     return keep(
-        DOCUMENT, with_part(DOCUMENT.read_text(encoding="utf-8"), "roles", diagram()), description=__doc__
+        DOCUMENT, with_part(DOCUMENT.read_text(encoding="utf-8"), "roles", table()), description=__doc__
     )
 
 

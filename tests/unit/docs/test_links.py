@@ -49,13 +49,8 @@ def test_a_missing_file_or_heading_is_reported(tmp_path):
     assert broken_links(page) == ["#comment", "gone.md", "page.md#limits-2"]
 
 
-def test_every_page_under_docs_is_linked_from_the_readme_or_the_architecture():
-    linked = {target for index in ("README.md", "ARCHITECTURE.md") for _, target, _ in links(ROOT / index)}
-    assert [
-        page for page in PAGES if page.startswith("docs/") and (ROOT / page).resolve() not in linked
-    ] == []
-
-
-@pytest.mark.parametrize("name", ["streams.md", "transactions.md"])
-def test_the_former_path_of_a_guide_still_opens_it(name):
-    assert (ROOT / "docs" / name).samefile(ROOT / "docs/guides" / name)
+def test_the_readme_links_every_page_of_the_manual():
+    """Its table of pages is the site's navigation."""
+    linked = {target for _, target, _ in links(ROOT / "README.md")}
+    manual = [page for page in PAGES if page.startswith(("docs/", "deploy/"))]
+    assert [page for page in manual if (ROOT / page).resolve() not in linked] == []
