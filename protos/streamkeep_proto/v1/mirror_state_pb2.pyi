@@ -8,6 +8,7 @@ has one partition, with these keys:
   point/TOPIC  a StoredPoint        seed/TOPIC  an EpochSeed
   used/TOPIC   a UsedOffsets        control/TOPIC  a TopicControl
   status       a StoredStatus       acls        a CopiedAcls
+  comparison   a StoredComparison
   pending/TOPIC  a StoredPoint that a tiered mirror has yet to reach, until its first one is stored
 Readers ignore other keys. The group commits an offset for each mirror partition, whose metadata is a
 MirrorCheckpoint in base64.
@@ -495,3 +496,128 @@ class CopiedAcls(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CopiedAcls: _TypeAlias = CopiedAcls  # noqa: Y015
+
+@_typing.final
+class StoredComparison(_message.Message):
+    """The result of the link's latest comparison of its two clusters, without what StoredStatus says about each topic."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    FINDINGS_FIELD_NUMBER: _builtins.int
+    time_ms: _builtins.int
+    """When the link first had this result, by its clock, in ms since 1970-01-01 UTC. 0 = there is no result, as after a
+    change of the link's direction.
+    """
+    @_builtins.property
+    def findings(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoredFinding]:
+        """The differences that were found."""
+
+    def __init__(
+        self,
+        *,
+        time_ms: _builtins.int = ...,
+        findings: _abc.Iterable[Global___StoredFinding] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["findings", b"findings", "time_ms", b"time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredComparison: _TypeAlias = StoredComparison  # noqa: Y015
+
+@_typing.final
+class StoredFinding(_message.Message):
+    """One finding. The parts of its subject that do not apply are absent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ValuesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    CODE_FIELD_NUMBER: _builtins.int
+    SEVERITY_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
+    code: _builtins.str
+    """One of the codes in docs/operations/disaster-recovery.md."""
+    severity: _builtins.str
+    """`notice`, `warning` or `error`."""
+    topic: _builtins.str
+    """The topic name."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    group: _builtins.str
+    """The name of a consumer group or a work queue."""
+    item: _builtins.str
+    """Any other subject, such as an ACL or a user."""
+    start_offset: _builtins.int
+    """The first offset of the records that may be lost or repeated."""
+    end_offset: _builtins.int
+    """The offset after those records."""
+    @_builtins.property
+    def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The other values in its message, by name."""
+
+    def __init__(
+        self,
+        *,
+        code: _builtins.str = ...,
+        severity: _builtins.str = ...,
+        topic: _builtins.str | None = ...,
+        partition: _builtins.int | None = ...,
+        group: _builtins.str | None = ...,
+        item: _builtins.str | None = ...,
+        start_offset: _builtins.int | None = ...,
+        end_offset: _builtins.int = ...,
+        values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_group", b"_group", "_item", b"_item", "_partition", b"_partition", "_start_offset", b"_start_offset", "_topic", b"_topic", "group", b"group", "item", b"item", "partition", b"partition", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group", b"_group", "_item", b"_item", "_partition", b"_partition", "_start_offset", b"_start_offset", "_topic", b"_topic", "code", b"code", "end_offset", b"end_offset", "group", b"group", "item", b"item", "partition", b"partition", "severity", b"severity", "start_offset", b"start_offset", "topic", b"topic", "values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__group: _TypeAlias = _typing.Literal["group"]  # noqa: Y015
+    _WhichOneofArgType__group: _TypeAlias = _typing.Literal["_group", b"_group"]  # noqa: Y015
+    _WhichOneofReturnType__item: _TypeAlias = _typing.Literal["item"]  # noqa: Y015
+    _WhichOneofArgType__item: _TypeAlias = _typing.Literal["_item", b"_item"]  # noqa: Y015
+    _WhichOneofReturnType__partition: _TypeAlias = _typing.Literal["partition"]  # noqa: Y015
+    _WhichOneofArgType__partition: _TypeAlias = _typing.Literal["_partition", b"_partition"]  # noqa: Y015
+    _WhichOneofReturnType__start_offset: _TypeAlias = _typing.Literal["start_offset"]  # noqa: Y015
+    _WhichOneofArgType__start_offset: _TypeAlias = _typing.Literal["_start_offset", b"_start_offset"]  # noqa: Y015
+    _WhichOneofReturnType__topic: _TypeAlias = _typing.Literal["topic"]  # noqa: Y015
+    _WhichOneofArgType__topic: _TypeAlias = _typing.Literal["_topic", b"_topic"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__group) -> _WhichOneofReturnType__group | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__item) -> _WhichOneofReturnType__item | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__partition) -> _WhichOneofReturnType__partition | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__start_offset) -> _WhichOneofReturnType__start_offset | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__topic) -> _WhichOneofReturnType__topic | None: ...
+
+Global___StoredFinding: _TypeAlias = StoredFinding  # noqa: Y015
