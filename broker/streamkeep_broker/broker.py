@@ -40,6 +40,7 @@ from streamkeep_common.server.settings_service import settings_service
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings, Origin
 from streamkeep_common.settings.listeners import ListenerSettings
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
+from streamkeep_common.version import VERSION
 from streamkeep_proto.v1.broker_pb2 import ONLINE
 from streamkeep_proto.v1.coordinator_pb2 import BrokerHeartbeat, BrokerRegistered, RegisterBroker
 from streamkeep_proto.v1.replication_pb2 import FollowerHello
@@ -331,6 +332,7 @@ class Broker:
             cluster_epoch=self.logs.cluster_epoch,
             listeners=self._listeners.further,
             seen=self._remembering.seen,
+            version=VERSION,
         )
 
     async def _registered(self, registered: BrokerRegistered, address: str) -> None:

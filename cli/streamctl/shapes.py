@@ -54,6 +54,7 @@ _MEMBER: dict[str, Shape] = {
     "lag": "number?",
     "directory_id": "text",
     "trouble": "text?",
+    "version": "text?",
 }
 _QUORUM: Shape = {
     "active": "number?",
@@ -605,7 +606,16 @@ SHAPES: Mapping[str, Shape] = {
         "partitions": "number",
         "offline_partitions": "number",
         "coordinators": [{**_MEMBER, "voter": "flag", "active": "flag"}],
-        "brokers": [{"id": "number", "epoch": "number", "address": "text", "rack": "text?", "state": "text"}],
+        "brokers": [
+            {
+                "id": "number",
+                "epoch": "number",
+                "address": "text",
+                "rack": "text?",
+                "state": "text",
+                "version": "text?",
+            }
+        ],
     },
     "cluster health": {
         "healthy": "flag",

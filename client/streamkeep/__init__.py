@@ -19,6 +19,8 @@ the package costs almost nothing.
 import importlib
 import typing
 
+from streamkeep_common import version as _version
+
 if typing.TYPE_CHECKING:
     from streamkeep import errors
     from streamkeep.admin.access import AccessDecision
@@ -43,6 +45,8 @@ if typing.TYPE_CHECKING:
     from streamkeep.security import Password, Tls, Token
     from streamkeep.topic_partition import TopicPartition
     from streamkeep_common.image.access import Acl, Quota
+
+__version__ = _version.VERSION
 
 _MODULES = {
     "AccessDecision": "streamkeep.admin.access",

@@ -120,6 +120,11 @@ class ActiveTasks:
         """Return the brokers that this coordinator, if it is active, knows to be live only from its log."""
         return set() if self._session_manager is None else await self._session_manager.unheard_brokers()
 
+    def broker_version(self, broker_id: int) -> str:
+        """Return the version of a broker that has a session with this coordinator, or an empty string."""
+        manager = self._session_manager
+        return manager.versions[broker_id] if manager is not None and broker_id in manager.streams else ""
+
     def automatic_elections(self) -> AutomaticElections:
         """Return the task that runs automatic leader elections.
 

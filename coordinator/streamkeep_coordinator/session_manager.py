@@ -62,6 +62,8 @@ class SessionManager:
         self._clock = clock
         self._transfer_leadership = transfer_leadership
         self.sessions = Sessions(times, clock.monotonic())
+        # The version that each broker reported when it last opened a session.
+        self.versions: dict[int, str] = {}
         self.streams: dict[int, Stream] = {}
         # The brokers that are shutting down.
         self.leaving: dict[int, None] = {}

@@ -42,6 +42,7 @@ cluster.add_command(rebalance)
 def describe(invocation: Invocation, /, *, watch_s: float | None) -> None:
     """Show the coordinators, the brokers, and the number of topics and partitions.
 
+    VERSION is empty for a server that is down, and for releases before 0.3.0, which do not report it.
     Without a quorum, it shows one coordinator's view and warns that it may be stale.
     """
     query_and_show(invocation, watch_s, _described, lambda described: _show(invocation, *described))
@@ -90,6 +91,7 @@ def _fields(found: DescribeClusterResponse, quorum: DescribeQuorumResponse) -> d
                 "address": b.address,
                 "rack": b.rack or None,
                 "state": "fenced" if b.fenced else "up",
+                "version": b.version or None,
             }
             for b in found.brokers
         ],
@@ -102,14 +104,21 @@ def _tables(found: DescribeClusterResponse, quorum: DescribeQuorumResponse) -> l
     whole = (found.cluster_id, found.cluster_epoch, found.term, found.metadata_index, _feature_levels(found))
     counts = (found.topics, found.partitions, found.offline_partitions)
     brokers = [
-        (b.broker_id, b.address, "fenced" if b.fenced else "up", b.broker_epoch, b.rack or None)
+        (
+            b.broker_id,
+            b.address,
+            "fenced" if b.fenced else "up",
+            b.broker_epoch,
+            b.rack or None,
+            b.version or None,
+        )
         for b in found.brokers
     ]
     return [
         Table(("CLUSTER", "EPOCH", "TERM", "INDEX", "FEATURES"), [whole]),
         Table(("TOPICS", "PARTITIONS", "OFFLINE"), [counts]),
         members_table(quorum.members),
-        Table(("BROKER", "ADDRESS", "STATE", "EPOCH", "RACK"), brokers),
+        Table(("BROKER", "ADDRESS", "STATE", "EPOCH", "RACK", "VERSION"), brokers),
     ]
 
 

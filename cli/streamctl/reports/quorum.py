@@ -48,6 +48,7 @@ def member_fields(member: MemberStatus) -> dict[str, Cell]:
         "lag": None if state == UNKNOWN else member.lag,
         "directory_id": member.directory_id.hex(),
         "trouble": member.trouble or None,
+        "version": member.version or None,
     }
 
 
@@ -61,7 +62,7 @@ def quorum_table(quorum: DescribeQuorumResponse) -> Table:
 def members_table(members: Iterable[MemberStatus]) -> Table:
     """Return one row per member, with a PROBLEM column only if it is needed."""
     members = list(members)
-    columns = ["COORDINATOR", "ADDRESS", "VOTE", "STATE", "LAST INDEX", "LAG"]
+    columns = ["COORDINATOR", "ADDRESS", "VOTE", "STATE", "LAST INDEX", "LAG", "VERSION"]
     rows = [_row(member) for member in members]
     if any(member.trouble for member in members):
         columns.append("PROBLEM")
@@ -72,7 +73,8 @@ def members_table(members: Iterable[MemberStatus]) -> Table:
 def _row(member: MemberStatus) -> list[Cell]:
     fields = member_fields(member)
     vote = "voter" if member.voter else "learner"
-    return [fields["id"], fields["address"], vote, *(fields[name] for name in ("state", "last_index", "lag"))]
+    rest = (fields[name] for name in ("state", "last_index", "lag", "version"))
+    return [fields["id"], fields["address"], vote, *rest]
 
 
 def member_state(member: MemberStatus) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from streamkeep_common.errors import NotActiveError, NotInitializedError, RemovedError, to_proto
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.version import MAX_VERSION_LENGTH, VERSION
 from streamkeep_coordinator.quorum.driver import Driver
 from streamkeep_coordinator.quorum.local import LocalCoordinator
 from streamkeep_coordinator.quorum.membership import PROMOTION_LAG
@@ -21,15 +22,21 @@ from streamkeep_proto.v1.raft_pb2 import (
     MemberState,
     MemberStatus,
     ProbeResponse,
+    RaftHello,
 )
 
 
 def describe_quorum(
-    driver: Driver, local: LocalCoordinator, troubles: Mapping[int, str], election_ticks: int
+    driver: Driver,
+    local: LocalCoordinator,
+    troubles: Mapping[int, str],
+    hellos: Mapping[int, RaftHello],
+    election_ticks: int,
 ) -> DescribeQuorumResponse:
     """Describe the quorum as this coordinator sees it.
 
     `troubles` holds, by coordinator id, the reason why a member rejects this coordinator's Raft messages.
+    `hellos` holds the latest hello of each.
     """
     status = driver.node.status()
     response = DescribeQuorumResponse(
@@ -54,7 +61,10 @@ def describe_quorum(
     for member in driver.node.log.quorum.members if driver.node.log.quorum is not None else ():
         described = _describe(member, seen.get(member.coordinator_id), election_ticks)
         described.trouble = troubles.get(member.coordinator_id, "")
+        if described.state in (MEMBER_FOLLOWING, MEMBER_CATCHING_UP) and member.coordinator_id in hellos:
+            described.version = hellos[member.coordinator_id].version[:MAX_VERSION_LENGTH]
         if member.coordinator_id == local.id:
+            described.version = VERSION
             described.trouble = local.removed or local.trouble
             described.last_index = status.last_index
             described.state = MEMBER_ACTIVE if status.leader == local.id else described.state

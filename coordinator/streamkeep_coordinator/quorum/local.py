@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.version import VERSION
 from streamkeep_coordinator.storage.directory import Identity
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress, QuorumMember
 from streamkeep_proto.v1.raft_pb2 import RaftHello
@@ -78,4 +79,5 @@ class LocalCoordinator:
             to_coordinator_id=to.coordinator_id,
             to_directory_id=to.directory_id,
             listeners=self.listeners,
+            version=VERSION,
         )

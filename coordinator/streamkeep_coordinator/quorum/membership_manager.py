@@ -76,7 +76,9 @@ class MembershipManager:
 
     def describe(self) -> DescribeQuorumResponse:
         troubles = self._peer_reports.troubles(self._driver.node.log.quorum)
-        return describe_quorum(self._driver, self._local, troubles, self._election_ticks)
+        return describe_quorum(
+            self._driver, self._local, troubles, self._peer_reports.hellos, self._election_ticks
+        )
 
     async def initialize(self, members: Sequence[CoordinatorAddress]) -> str:
         return await self._bootstrap.initialize(members)

@@ -29,6 +29,7 @@ from streamkeep_common.methods import (
 )
 from streamkeep_common.seams import CallInfo, Clock, ServerStream, Service, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
+from streamkeep_common.version import MAX_VERSION_LENGTH
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.broker_session import BrokerSession
 from streamkeep_coordinator.consensus import Consensus
@@ -189,6 +190,7 @@ class SessionService:
         )
         await stream.send(SessionResponse(registered=registered))
         _logger.info("broker %d opened a session at epoch %d", broker.broker_id, broker.broker_epoch)
+        session_manager.versions[register.broker_id] = register.version[:MAX_VERSION_LENGTH]
         return BrokerSession(
             stream,
             self._controller,

@@ -181,6 +181,7 @@ class BrokerInfo(_message.Message):
     REPLICAS_FIELD_NUMBER: _builtins.int
     LEADERS_FIELD_NUMBER: _builtins.int
     DIRECTORY_IDS_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     broker_epoch: _builtins.int
@@ -197,6 +198,8 @@ class BrokerInfo(_message.Message):
     """The number of replicas on the broker."""
     leaders: _builtins.int
     """The number of partitions that it leads."""
+    version: _builtins.str
+    """The broker's version, such as 0.3.0; empty = it has no session, or is older than that. Only in DescribeCluster."""
     @_builtins.property
     def directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The ids of its usable log directories, 16 bytes each."""
@@ -213,10 +216,11 @@ class BrokerInfo(_message.Message):
         replicas: _builtins.int = ...,
         leaders: _builtins.int = ...,
         directory_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "draining", b"draining", "fenced", b"fenced", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "draining", b"draining", "fenced", b"fenced", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2478,6 +2482,7 @@ class RegisterBroker(_message.Message):
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
     LISTENERS_FIELD_NUMBER: _builtins.int
     SEEN_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     incarnation_id: _builtins.bytes
@@ -2500,6 +2505,8 @@ class RegisterBroker(_message.Message):
     """The latest cluster epoch that the broker has seen; 0 = none. A coordinator with an older epoch rejects the
     broker.
     """
+    version: _builtins.str
+    """The version of the process, such as 0.3.0. It is not stored."""
     @_builtins.property
     def directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """16 bytes each, usable directories."""
@@ -2530,10 +2537,11 @@ class RegisterBroker(_message.Message):
         cluster_epoch: _builtins.int = ...,
         listeners: _abc.Iterable[_metadata_pb2.ListenerAddress] | None = ...,
         seen: _metadata_pb2.MetadataPosition | None = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_id", b"broker_id", "clean_start", b"clean_start", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "directory_ids", b"directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack", "seen", b"seen"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_id", b"broker_id", "clean_start", b"clean_start", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "directory_ids", b"directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack", "seen", b"seen", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

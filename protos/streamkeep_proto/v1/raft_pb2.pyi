@@ -111,6 +111,7 @@ class RaftHello(_message.Message):
     TO_COORDINATOR_ID_FIELD_NUMBER: _builtins.int
     TO_DIRECTORY_ID_FIELD_NUMBER: _builtins.int
     LISTENERS_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """22 characters. A receiver without a cluster joins this one if to_directory_id matches its directory."""
     cluster_epoch: _builtins.int
@@ -131,6 +132,8 @@ class RaftHello(_message.Message):
     """The intended receiver's id, at least 1."""
     to_directory_id: _builtins.bytes
     """The id of the intended receiver's data directory, 16 bytes."""
+    version: _builtins.str
+    """The sender's version, such as 0.3.0. It is not stored."""
     @_builtins.property
     def listeners(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.ListenerAddress]:
         """The sender's addresses on listeners other than `address`."""
@@ -149,10 +152,11 @@ class RaftHello(_message.Message):
         to_coordinator_id: _builtins.int = ...,
         to_directory_id: _builtins.bytes = ...,
         listeners: _abc.Iterable[_metadata_pb2.ListenerAddress] | None = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinator_id", b"coordinator_id", "directory_id", b"directory_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "quorum_index", b"quorum_index", "to_coordinator_id", b"to_coordinator_id", "to_directory_id", b"to_directory_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinator_id", b"coordinator_id", "directory_id", b"directory_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "quorum_index", b"quorum_index", "to_coordinator_id", b"to_coordinator_id", "to_directory_id", b"to_directory_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -960,6 +964,7 @@ class MemberStatus(_message.Message):
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     LAG_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     coordinator_id: _builtins.int
     """The coordinator id, at least 1."""
     address: _builtins.str
@@ -976,6 +981,8 @@ class MemberStatus(_message.Message):
     """The number of entries by which it trails the active coordinator."""
     trouble: _builtins.str
     """A human-readable description of the member's latest problem; empty = none."""
+    version: _builtins.str
+    """The member's version, such as 0.3.0; empty = it does not answer, or is older than that."""
     def __init__(
         self,
         *,
@@ -987,10 +994,11 @@ class MemberStatus(_message.Message):
         last_index: _builtins.int = ...,
         lag: _builtins.int = ...,
         trouble: _builtins.str = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "coordinator_id", b"coordinator_id", "directory_id", b"directory_id", "lag", b"lag", "last_index", b"last_index", "state", b"state", "trouble", b"trouble", "voter", b"voter"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "coordinator_id", b"coordinator_id", "directory_id", b"directory_id", "lag", b"lag", "last_index", b"last_index", "state", b"state", "trouble", b"trouble", "version", b"version", "voter", b"voter"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
