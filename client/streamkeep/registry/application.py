@@ -14,10 +14,10 @@ from urllib.parse import parse_qsl, unquote
 from streamkeep.registry.access import ANYONE, Gate
 from streamkeep.registry.checker import CheckerUnavailableError
 from streamkeep.registry.errors import Code, RequestError
-from streamkeep.registry.formats import MAX_SCHEMA_BYTES, InvalidSchemaError
 from streamkeep.registry.requests import Request
 from streamkeep.registry.routes import Text, find_route
 from streamkeep.registry.service import Registry
+from streamkeep.schema_formats import MAX_SCHEMA_BYTES, InvalidSchemaError
 from streamkeep.web.addresses import is_loopback
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from streamkeep.registry.errors import Code, RequestError
-from streamkeep.registry.formats import MAX_REFERENCES, MAX_SCHEMA_BYTES, SCHEMA_TYPES
 from streamkeep.registry.ids import MAX_ID
 from streamkeep.registry.service import Offer
 from streamkeep.registry.state import GLOBAL, LATEST, LEVELS, MODES
+from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES, SCHEMA_TYPES
 from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.schema_registry_pb2 import SchemaReference, SubjectConfig
 

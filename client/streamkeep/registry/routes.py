@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 from streamkeep.registry import commands
 from streamkeep.registry.access import Caller
 from streamkeep.registry.errors import Code, RequestError
-from streamkeep.registry.formats import SCHEMA_TYPES, InvalidSchemaError
 from streamkeep.registry.requests import Request
 from streamkeep.registry.service import Offer, Registry
 from streamkeep.registry.state import GLOBAL, IMPORT, READONLY, State, Version
+from streamkeep.schema_formats import SCHEMA_TYPES, InvalidSchemaError
 from streamkeep_common.authorization.terms import ALTER, DELETE, DESCRIBE, READ, WRITE
 from streamkeep_proto.v1.schema_registry_pb2 import StoredSchema, SubjectConfig
 

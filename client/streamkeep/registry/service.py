@@ -11,10 +11,10 @@ from streamkeep.registry import commands, ids
 from streamkeep.registry.checker import Checker
 from streamkeep.registry.commands import Candidate, Check
 from streamkeep.registry.errors import Code, RequestError
-from streamkeep.registry.formats import MAX_REFERENCES, InvalidSchemaError, Parsed, Schema, check_limits
-from streamkeep.registry.formats.model import fingerprint
 from streamkeep.registry.state import IMPORT, LATEST, Changes, State, Version
 from streamkeep.registry.store import Store
+from streamkeep.schema_formats import MAX_REFERENCES, InvalidSchemaError, Parsed, Schema, check_limits
+from streamkeep.schema_formats.model import fingerprint
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.schema_registry_pb2 import NextSchemaId, SchemaReference, StoredSchema

@@ -9,7 +9,7 @@ from streamkeep import Acl, Admin, Producer
 from streamkeep.coordinators import Target
 from streamkeep.registry import application
 from streamkeep.registry.errors import StartError
-from streamkeep.registry.formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
+from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
 from streamkeep_common import methods
 from streamkeep_proto.v1.authorization_pb2 import ListAclsRequest
 from tests.sim.recovery.restores import small_internal_topics

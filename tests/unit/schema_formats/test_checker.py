@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from streamkeep.registry.checker import CheckerUnavailableError, InProcessChecker, ProcessChecker
-from streamkeep.registry.formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ChildProcess
 

@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from streamkeep.registry.formats.model import InvalidSchemaError
+from streamkeep.schema_formats.model import InvalidSchemaError
 
 
 def quoted(value: str | bytes) -> str:

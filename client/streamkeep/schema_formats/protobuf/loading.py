@@ -11,11 +11,11 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from streamkeep.registry.formats.json_text import check_depth, excerpt
-from streamkeep.registry.formats.model import InvalidSchemaError
-from streamkeep.registry.formats.protobuf.built_in import built_in_schema
-from streamkeep.registry.formats.protobuf.printer import print_file
-from streamkeep.registry.formats.protobuf.protoc import FILE_NAME, compile_text
+from streamkeep.schema_formats.json_text import check_depth, excerpt
+from streamkeep.schema_formats.model import InvalidSchemaError
+from streamkeep.schema_formats.protobuf.built_in import built_in_schema
+from streamkeep.schema_formats.protobuf.printer import print_file
+from streamkeep.schema_formats.protobuf.protoc import FILE_NAME, compile_text
 
 _TOKEN = re.compile(
     r"""//[^\n]*+ | /\*.*?(?:\*/|\Z) | "(?:[^"\\\n]|\\.)*+"? | '(?:[^'\\\n]|\\.)*+'? | [\[\]{};]

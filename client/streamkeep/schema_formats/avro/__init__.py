@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from streamkeep.registry.formats import json_text
-from streamkeep.registry.formats.avro.parsing import read_schema
-from streamkeep.registry.formats.avro.resolution import resolve
-from streamkeep.registry.formats.model import Comparison, Parsed, Schema, fingerprint
+from streamkeep.schema_formats import json_text
+from streamkeep.schema_formats.avro.parsing import read_schema
+from streamkeep.schema_formats.avro.resolution import resolve
+from streamkeep.schema_formats.model import Comparison, Parsed, Schema, fingerprint
 
 
 def parse(schema: Schema) -> Parsed:

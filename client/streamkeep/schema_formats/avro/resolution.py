@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import Counter, deque
 
-from streamkeep.registry.formats.avro.types import Type
-from streamkeep.registry.formats.json_text import excerpt
-from streamkeep.registry.formats.model import Comparison, Problem
+from streamkeep.schema_formats.avro.types import Type
+from streamkeep.schema_formats.json_text import excerpt
+from streamkeep.schema_formats.model import Comparison, Problem
 
 _PROMOTIONS = {
     "int": ("long", "float", "double"),

@@ -15,11 +15,11 @@ from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with
 
-from streamkeep.registry.formats import json_text
-from streamkeep.registry.formats.json_schema import keywords
-from streamkeep.registry.formats.json_schema.nodes import IN_PLACE, Node, compile_pattern, edges
-from streamkeep.registry.formats.json_text import excerpt
-from streamkeep.registry.formats.model import InvalidSchemaError, Schema
+from streamkeep.schema_formats import json_text
+from streamkeep.schema_formats.json_schema import keywords
+from streamkeep.schema_formats.json_schema.nodes import IN_PLACE, Node, compile_pattern, edges
+from streamkeep.schema_formats.json_text import excerpt
+from streamkeep.schema_formats.model import InvalidSchemaError, Schema
 
 # Dialects of regular expressions differ, but none of them allows these mistakes.
 _BROKEN_PATTERN = re.compile(

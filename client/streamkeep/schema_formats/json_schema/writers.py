@@ -9,7 +9,7 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Any
 
-from streamkeep.registry.formats.json_schema.nodes import KINDS, Node, kind_of
+from streamkeep.schema_formats.json_schema.nodes import KINDS, Node, kind_of
 
 _FEW_VALUES: dict[str, list[Any]] = {"null": [None], "boolean": [False, True]}
 

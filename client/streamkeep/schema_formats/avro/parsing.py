@@ -6,10 +6,10 @@ import math
 import re
 from typing import Any, NamedTuple
 
-from streamkeep.registry.formats import json_text
-from streamkeep.registry.formats.avro.types import PRIMITIVES, Field, Type
-from streamkeep.registry.formats.json_text import excerpt
-from streamkeep.registry.formats.model import InvalidSchemaError, Schema
+from streamkeep.schema_formats import json_text
+from streamkeep.schema_formats.avro.types import PRIMITIVES, Field, Type
+from streamkeep.schema_formats.json_text import excerpt
+from streamkeep.schema_formats.model import InvalidSchemaError, Schema
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 # Looser than the specification: Java long accepted any namespace, and many have a topic's hyphens.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 
-from streamkeep.registry.formats.model import (
+from streamkeep.schema_formats.model import (
     MAX_SCHEMA_BYTES,
     Comparison,
     InvalidSchemaError,
@@ -12,9 +12,9 @@ from streamkeep.registry.formats.model import (
     Schema,
     fingerprint,
 )
-from streamkeep.registry.formats.protobuf.comparison import compare_files
-from streamkeep.registry.formats.protobuf.loading import Loader
-from streamkeep.registry.formats.protobuf.printer import print_file
+from streamkeep.schema_formats.protobuf.comparison import compare_files
+from streamkeep.schema_formats.protobuf.loading import Loader
+from streamkeep.schema_formats.protobuf.printer import print_file
 
 
 def parse(schema: Schema) -> Parsed:

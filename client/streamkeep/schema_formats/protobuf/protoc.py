@@ -16,7 +16,7 @@ from pathlib import Path
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from grpc_tools import protoc
 
-from streamkeep.registry.formats.model import InvalidSchemaError
+from streamkeep.schema_formats.model import InvalidSchemaError
 
 FILE_NAME = "(schema)"
 """The name of the file that is being compiled, which no reference may have."""

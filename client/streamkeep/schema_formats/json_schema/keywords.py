@@ -6,7 +6,7 @@ from typing import Any
 
 from jsonschema import Draft4Validator, Draft6Validator, Draft7Validator, Draft202012Validator
 
-from streamkeep.registry.formats.json_schema.nodes import IN_PLACE, KINDS, PLAIN_INTEGER
+from streamkeep.schema_formats.json_schema.nodes import IN_PLACE, KINDS, PLAIN_INTEGER
 
 _VALUES = (
     *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", PLAIN_INTEGER),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from jsonschema import Draft202012Validator
 
-from streamkeep.registry.formats import json_text
-from streamkeep.registry.formats.json_schema.inclusion import Prover
-from streamkeep.registry.formats.json_schema.loading import Loaded, load_schema
-from streamkeep.registry.formats.json_schema.spellings import list_spellings
-from streamkeep.registry.formats.model import (
+from streamkeep.schema_formats import json_text
+from streamkeep.schema_formats.json_schema.inclusion import Prover
+from streamkeep.schema_formats.json_schema.loading import Loaded, load_schema
+from streamkeep.schema_formats.json_schema.spellings import list_spellings
+from streamkeep.schema_formats.model import (
     Comparison,
     InvalidSchemaError,
     Parsed,

@@ -7,7 +7,7 @@ from typing import Any
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
-from streamkeep.registry.formats.model import Comparison, Problem
+from streamkeep.schema_formats.model import Comparison, Problem
 
 _WIRE_GROUPS = (
     {"int32", "int64", "uint32", "uint64", "bool", "enum"},

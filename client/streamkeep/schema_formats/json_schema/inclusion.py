@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from streamkeep.registry.formats.json_schema.nodes import ANYTHING, KINDS, Node, are_same
-from streamkeep.registry.formats.json_schema.restrictions import Restrictions
-from streamkeep.registry.formats.json_schema.writers import Writer, exact, is_nothing
-from streamkeep.registry.formats.json_text import excerpt
-from streamkeep.registry.formats.model import MAX_PROBLEMS, Problem
+from streamkeep.schema_formats.json_schema.nodes import ANYTHING, KINDS, Node, are_same
+from streamkeep.schema_formats.json_schema.restrictions import Restrictions
+from streamkeep.schema_formats.json_schema.writers import Writer, exact, is_nothing
+from streamkeep.schema_formats.json_text import excerpt
+from streamkeep.schema_formats.model import MAX_PROBLEMS, Problem
 
 _SIZE_UNITS = {"string": "Length", "array": "Items", "object": "Properties"}
 _MAX_DISJOINT_DEPTH = 4

@@ -25,7 +25,7 @@ from google.protobuf.descriptor_pb2 import (
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import Message
 
-from streamkeep.registry.formats.protobuf.options import assignments, quoted
+from streamkeep.schema_formats.protobuf.options import assignments, quoted
 
 Field = FieldDescriptorProto
 _MAX_FIELD_NUMBER = 2**29 - 1

@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 from typing import Protocol, cast
 
-from streamkeep.registry.formats.model import (
+from streamkeep.schema_formats.model import (
     MAX_PROBLEMS,
     MAX_REFERENCES,
     MAX_SCHEMA_BYTES,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice, product
 from typing import Any
 
-from streamkeep.registry.formats.json_schema.nodes import PLAIN_INTEGER, Node, kind_of
+from streamkeep.schema_formats.json_schema.nodes import PLAIN_INTEGER, Node, kind_of
 
 _MAX_SPELLINGS = 256
 _MAX_EXACT = 2**53

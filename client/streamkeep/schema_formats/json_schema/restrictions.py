@@ -6,10 +6,10 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from streamkeep.registry.formats.json_schema.nodes import ANYTHING, PLAIN_INTEGER, Node, are_same
-from streamkeep.registry.formats.json_schema.writers import Writer, bounds_of, exact, is_nothing
-from streamkeep.registry.formats.json_text import excerpt
-from streamkeep.registry.formats.model import Problem
+from streamkeep.schema_formats.json_schema.nodes import ANYTHING, PLAIN_INTEGER, Node, are_same
+from streamkeep.schema_formats.json_schema.writers import Writer, bounds_of, exact, is_nothing
+from streamkeep.schema_formats.json_text import excerpt
+from streamkeep.schema_formats.model import Problem
 
 _LITERAL_PREFIX = re.compile(r"\^((?:[\w-](?![*?{]))*)[^|]*", re.ASCII)
 

@@ -7,7 +7,7 @@ import math
 import re
 from typing import Any
 
-from streamkeep.registry.formats.model import MAX_DEPTH, InvalidSchemaError
+from streamkeep.schema_formats.model import MAX_DEPTH, InvalidSchemaError
 
 _STRING_OR_BRACKET = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{}]', re.DOTALL)
 
