@@ -41,6 +41,7 @@ class StoredBackup(_message.Message):
     WARNINGS_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
+    SCOPE_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     """1. A reader refuses a greater version."""
     size_bytes: _builtins.int
@@ -73,6 +74,10 @@ class StoredBackup(_message.Message):
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """What the backup leaves out, in words."""
 
+    @_builtins.property
+    def scope(self) -> Global___BackupScope:
+        """What it has of its cluster; absent = unknown, because an earlier release made it."""
+
     def __init__(
         self,
         *,
@@ -85,14 +90,43 @@ class StoredBackup(_message.Message):
         warnings: _abc.Iterable[_builtins.str] | None = ...,
         size_bytes: _builtins.int = ...,
         expires_ms: _builtins.int = ...,
+        scope: Global___BackupScope | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point", "scope", b"scope"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "expires_ms", b"expires_ms", "point", b"point", "quotas", b"quotas", "size_bytes", b"size_bytes", "topics", b"topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "expires_ms", b"expires_ms", "point", b"point", "quotas", b"quotas", "scope", b"scope", "size_bytes", b"size_bytes", "topics", b"topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StoredBackup: _TypeAlias = StoredBackup  # noqa: Y015
+
+@_typing.final
+class BackupScope(_message.Message):
+    """The topics that a backup could have had, but lacks. It is whole if there are none."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEFT_OUT_FIELD_NUMBER: _builtins.int
+    HAS_HIDDEN_TOPICS_FIELD_NUMBER: _builtins.int
+    has_hidden_topics: _builtins.bool
+    """ACLs hid some."""
+    @_builtins.property
+    def left_out(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of those that were not selected, sorted."""
+
+    def __init__(
+        self,
+        *,
+        left_out: _abc.Iterable[_builtins.str] | None = ...,
+        has_hidden_topics: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_hidden_topics", b"has_hidden_topics", "left_out", b"left_out"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackupScope: _TypeAlias = BackupScope  # noqa: Y015
 
 @_typing.final
 class BackupTopic(_message.Message):
@@ -120,10 +154,31 @@ class BackupTopic(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class KafkaConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ORIGIN_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     POINTERS_FIELD_NUMBER: _builtins.int
+    KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     origin_id: _builtins.bytes
     """The id that the topic had in the cluster where it was first created, 16 bytes."""
     generation: _builtins.int
@@ -136,6 +191,10 @@ class BackupTopic(_message.Message):
     def pointers(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.TierRecord]:
         """Each partition's committed pointer, by partition number; an empty message if the partition had no records."""
 
+    @_builtins.property
+    def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The configs as Kafka's clients gave them, as in NewTopic."""
+
     def __init__(
         self,
         *,
@@ -143,10 +202,11 @@ class BackupTopic(_message.Message):
         generation: _builtins.int = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         pointers: _abc.Iterable[_metadata_pb2.TierRecord] | None = ...,
+        kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "origin_id", b"origin_id", "pointers", b"pointers", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "kafka_configs", b"kafka_configs", "origin_id", b"origin_id", "pointers", b"pointers", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -567,6 +567,7 @@ class NewTopic(_message.Message):
     MIRROR_FIELD_NUMBER: _builtins.int
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    PREFERS_TIER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """See INVALID_TOPIC_NAME for the naming rules."""
     partitions: _builtins.int
@@ -578,6 +579,8 @@ class NewTopic(_message.Message):
     succeeds. If empty, the coordinator chooses. The topic's id starts with the first 8 of these bytes. The
     coordinator picks the rest to keep ids unique, so take the id from the response.
     """
+    prefers_tier: _builtins.bool
+    """The topic gets `tier=on` if the cluster has a bucket and `settings` has no `tier`."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Settings other than the defaults."""
@@ -609,10 +612,11 @@ class NewTopic(_message.Message):
         mirror: Global___MirrorChange | None = ...,
         assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        prefers_tier: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "prefers_tier", b"prefers_tier", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3141,6 +3145,7 @@ class MirrorChange(_message.Message):
     BRANCHES_FIELD_NUMBER: _builtins.int
     PROMOTIONS_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    REPLACES_ORIGIN_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     expected_version: _builtins.int
@@ -3163,6 +3168,10 @@ class MirrorChange(_message.Message):
     """
     generation: _builtins.int
     """The source topic's MirrorRecord.generation, when a topic becomes a mirror. A topic's generation never decreases."""
+    replaces_origin: _builtins.bool
+    """A frozen topic that becomes a mirror takes `origin_id`, and so becomes another topic. The caller has checked that
+    it never had a record.
+    """
     @_builtins.property
     def cuts(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorCut]:
         """New cuts, at most one per partition. Only allowed if the new state is TOPIC_MIRROR or TOPIC_PROMOTING."""
@@ -3193,10 +3202,11 @@ class MirrorChange(_message.Message):
         branches: _abc.Iterable[_metadata_pb2.MirrorBranch] | None = ...,
         promotions: _abc.Iterable[_metadata_pb2.MirrorPromotion] | None = ...,
         generation: _builtins.int = ...,
+        replaces_origin: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "replaces_origin", b"replaces_origin", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3249,6 +3259,8 @@ class EnableTierRequest(_message.Message):
     DELETE_DELAY_MS_FIELD_NUMBER: _builtins.int
     IS_MOVED_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    CHOICE_FIELD_NUMBER: _builtins.int
+    FOLDER_TOKEN_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """As in TierStoreRecord. Once a partition has objects, another URL is refused unless `is_moved` is set."""
     delete_delay_ms: _builtins.int
@@ -3257,6 +3269,14 @@ class EnableTierRequest(_message.Message):
     """All objects have been copied to the new URL. Brokers use it only if they find the old marker there."""
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
+    choice: _metadata_pb2.BucketChoice.ValueType
+    """BUCKET_ADOPTED or BUCKET_IGNORED after a forced recovery, with an empty `url`, or BUCKET_LOST at any time. Requires
+    feature level 15. An older coordinator ignores this field, so check the feature level first.
+    """
+    folder_token: _builtins.str
+    """With BUCKET_IGNORED and BUCKET_LOST: 16 random hexadecimal digits that name the new folder, so that a retry after
+    a lost response succeeds.
+    """
     def __init__(
         self,
         *,
@@ -3264,13 +3284,20 @@ class EnableTierRequest(_message.Message):
         delete_delay_ms: _builtins.int | None = ...,
         is_moved: _builtins.bool = ...,
         validate_only: _builtins.bool = ...,
+        choice: _metadata_pb2.BucketChoice.ValueType | None = ...,
+        folder_token: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms", "delete_delay_ms", b"delete_delay_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_choice", b"_choice", "_delete_delay_ms", b"_delete_delay_ms", "choice", b"choice", "delete_delay_ms", b"delete_delay_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms", "delete_delay_ms", b"delete_delay_ms", "is_moved", b"is_moved", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_choice", b"_choice", "_delete_delay_ms", b"_delete_delay_ms", "choice", b"choice", "delete_delay_ms", b"delete_delay_ms", "folder_token", b"folder_token", "is_moved", b"is_moved", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__choice: _TypeAlias = _typing.Literal["choice"]  # noqa: Y015
+    _WhichOneofArgType__choice: _TypeAlias = _typing.Literal["_choice", b"_choice"]  # noqa: Y015
     _WhichOneofReturnType__delete_delay_ms: _TypeAlias = _typing.Literal["delete_delay_ms"]  # noqa: Y015
     _WhichOneofArgType__delete_delay_ms: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__choice) -> _WhichOneofReturnType__choice | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__delete_delay_ms) -> _WhichOneofReturnType__delete_delay_ms | None: ...
 
 Global___EnableTierRequest: _TypeAlias = EnableTierRequest  # noqa: Y015
@@ -3350,7 +3377,7 @@ class DescribeTierResponse(_message.Message):
     DELETED_FOLDERS_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
-    """The cluster id, which is the name of the cluster's folder in the bucket."""
+    """The cluster id, which is the name of the cluster's folder in the bucket unless `store` names another."""
     time_ms: _builtins.int
     """The coordinator's clock, in ms since 1970-01-01 UTC."""
     @_builtins.property
@@ -3507,6 +3534,7 @@ class AlterTiersRequest(_message.Message):
     URL_FIELD_NUMBER: _builtins.int
     MARKER_FIELD_NUMBER: _builtins.int
     EMPTIED_FOLDERS_FIELD_NUMBER: _builtins.int
+    FOLDER_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     broker_epoch: _builtins.int
@@ -3515,6 +3543,8 @@ class AlterTiersRequest(_message.Message):
     """The URL at which the broker wrote `marker` or emptied `emptied_folders`."""
     marker: _builtins.str
     """The name of a marker that the broker has written. It is ignored if the cluster has one."""
+    folder: _builtins.str
+    """The cluster's folder at that URL, as in TierStoreRecord."""
     @_builtins.property
     def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierChange]:
         """Changes to partitions that it leads. Each partition may appear only once."""
@@ -3532,10 +3562,11 @@ class AlterTiersRequest(_message.Message):
         url: _builtins.str = ...,
         marker: _builtins.str = ...,
         emptied_folders: _abc.Iterable[_builtins.str] | None = ...,
+        folder: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "changes", b"changes", "emptied_folders", b"emptied_folders", "marker", b"marker", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "changes", b"changes", "emptied_folders", b"emptied_folders", "folder", b"folder", "marker", b"marker", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3554,6 +3585,8 @@ class TierChange(_message.Message):
     RELEASED_OFFSET_FIELD_NUMBER: _builtins.int
     UPLOADED_FIELD_NUMBER: _builtins.int
     ADOPTS_FIELD_NUMBER: _builtins.int
+    FORGETS_FIELD_NUMBER: _builtins.int
+    RELEASED_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -3568,6 +3601,10 @@ class TierChange(_message.Message):
     """`uploaded` is the newest manifest that the leader found after a forced recovery, and may have any generation that
     is not lower than the pointer's. Without `uploaded`, it found nothing newer. The leader epoch increases.
     """
+    forgets: _builtins.bool
+    """Empties the pointer at `start_offset`, so that the log is uploaded again. From feature level 15 on, as is the next."""
+    released_timestamp_ms: _builtins.int
+    """With `released_offset`: as in TierRecord."""
     @_builtins.property
     def uploaded(self) -> _metadata_pb2.TierRecord:
         """The pointer to a new manifest, whose generation must be the next; absent = the manifest stays."""
@@ -3582,12 +3619,16 @@ class TierChange(_message.Message):
         released_offset: _builtins.int = ...,
         uploaded: _metadata_pb2.TierRecord | None = ...,
         adopts: _builtins.bool = ...,
+        forgets: _builtins.bool = ...,
+        released_timestamp_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["uploaded", b"uploaded"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "released_timestamp_ms", b"released_timestamp_ms", "uploaded", b"uploaded"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts", b"adopts", "leader_epoch", b"leader_epoch", "partition", b"partition", "released_offset", b"released_offset", "start_offset", b"start_offset", "topic_id", b"topic_id", "uploaded", b"uploaded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "adopts", b"adopts", "forgets", b"forgets", "leader_epoch", b"leader_epoch", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "start_offset", b"start_offset", "topic_id", b"topic_id", "uploaded", b"uploaded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__released_timestamp_ms: _TypeAlias = _typing.Literal["released_timestamp_ms"]  # noqa: Y015
+    _WhichOneofArgType__released_timestamp_ms: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__released_timestamp_ms) -> _WhichOneofReturnType__released_timestamp_ms | None: ...
 
 Global___TierChange: _TypeAlias = TierChange  # noqa: Y015
 

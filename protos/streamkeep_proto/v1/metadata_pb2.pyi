@@ -83,6 +83,38 @@ CUT_RESTART: CutKind.ValueType  # 2
 """All records are discarded, and the log begins again at the offset, which may be beyond its end."""
 Global___CutKind: _TypeAlias = CutKind  # noqa: Y015
 
+class _BucketChoice:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _BucketChoiceEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BucketChoice.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    BUCKET_ADOPTED: _BucketChoice.ValueType  # 0
+    """They are its own. After a forced recovery, each leader adopts the newest manifest."""
+    BUCKET_UNDECIDED: _BucketChoice.ValueType  # 1
+    """The metadata was recovered by force. No broker sends a request to the bucket until the operator has chosen."""
+    BUCKET_REBUILT: _BucketChoice.ValueType  # 2
+    """Like BUCKET_UNDECIDED, but the metadata was rebuilt, and enabling the same URL adopts the bucket."""
+    BUCKET_IGNORED: _BucketChoice.ValueType  # 3
+    """The cluster has a new folder. Leaders copy there what their pointers name, and delete nothing from the old one."""
+    BUCKET_LOST: _BucketChoice.ValueType  # 4
+    """The cluster has a new folder. Leaders forget what their pointers name, and upload what their disks have."""
+
+class BucketChoice(_BucketChoice, metaclass=_BucketChoiceEnumTypeWrapper):
+    """What a cluster does with the objects that are in its bucket."""
+
+BUCKET_ADOPTED: BucketChoice.ValueType  # 0
+"""They are its own. After a forced recovery, each leader adopts the newest manifest."""
+BUCKET_UNDECIDED: BucketChoice.ValueType  # 1
+"""The metadata was recovered by force. No broker sends a request to the bucket until the operator has chosen."""
+BUCKET_REBUILT: BucketChoice.ValueType  # 2
+"""Like BUCKET_UNDECIDED, but the metadata was rebuilt, and enabling the same URL adopts the bucket."""
+BUCKET_IGNORED: BucketChoice.ValueType  # 3
+"""The cluster has a new folder. Leaders copy there what their pointers name, and delete nothing from the old one."""
+BUCKET_LOST: BucketChoice.ValueType  # 4
+"""The cluster has a new folder. Leaders forget what their pointers name, and upload what their disks have."""
+Global___BucketChoice: _TypeAlias = BucketChoice  # noqa: Y015
+
 @_typing.final
 class MetadataEntry(_message.Message):
     """One committed entry; its records take effect together."""
@@ -1505,6 +1537,8 @@ class TierStoreRecord(_message.Message):
     DELETE_DELAY_MS_FIELD_NUMBER: _builtins.int
     LEASES_FIELD_NUMBER: _builtins.int
     LAST_BACKUP_MS_FIELD_NUMBER: _builtins.int
+    FOLDER_FIELD_NUMBER: _builtins.int
+    CHOICE_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """The bucket and a prefix in it, without credentials: s3://, gs://, az:// or file://."""
     marker: _builtins.str
@@ -1513,6 +1547,10 @@ class TierStoreRecord(_message.Message):
     """How long objects stay in the bucket after the cluster has stopped using them, in ms."""
     last_backup_ms: _builtins.int
     """When the latest backup was completed, in ms since 1970-01-01 UTC; 0 = never."""
+    folder: _builtins.str
+    """The cluster's folder in the bucket; empty = the cluster id. From feature level 15 on, as is the next."""
+    choice: Global___BucketChoice.ValueType
+    """What the operator has decided since the latest forced recovery, or since the bucket was lost."""
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackupLease]:
         """The backups in progress. Some may have expired."""
@@ -1525,10 +1563,12 @@ class TierStoreRecord(_message.Message):
         delete_delay_ms: _builtins.int = ...,
         leases: _abc.Iterable[Global___BackupLease] | None = ...,
         last_backup_ms: _builtins.int = ...,
+        folder: _builtins.str = ...,
+        choice: Global___BucketChoice.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delete_delay_ms", b"delete_delay_ms", "last_backup_ms", b"last_backup_ms", "leases", b"leases", "marker", b"marker", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["choice", b"choice", "delete_delay_ms", b"delete_delay_ms", "folder", b"folder", "last_backup_ms", b"last_backup_ms", "leases", b"leases", "marker", b"marker", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1581,6 +1621,8 @@ class TierRecord(_message.Message):
     OUTCOMES_FIELD_NUMBER: _builtins.int
     COMPACTED_END_FIELD_NUMBER: _builtins.int
     MARKERS_END_FIELD_NUMBER: _builtins.int
+    FOLDER_FIELD_NUMBER: _builtins.int
+    RELEASED_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -1609,6 +1651,10 @@ class TierRecord(_message.Message):
     """Below this offset, the uploaded records may have been compacted, or offsets skipped."""
     markers_end: _builtins.int
     """Below this offset, the uploaded records may include transaction markers; 0 = none."""
+    folder: _builtins.str
+    """The cluster's folder that has the manifest, as in TierStoreRecord. From feature level 15 on, as is the next."""
+    released_timestamp_ms: _builtins.int
+    """No record below released_offset has a greater timestamp, in ms since 1970-01-01 UTC; absent = unknown."""
     @_builtins.property
     def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierOutcome]:
         """The transactions that have records below end_offset and their marker at or above it."""
@@ -1631,12 +1677,16 @@ class TierRecord(_message.Message):
         outcomes: _abc.Iterable[Global___TierOutcome] | None = ...,
         compacted_end: _builtins.int = ...,
         markers_end: _builtins.int = ...,
+        folder: _builtins.str = ...,
+        released_timestamp_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "released_timestamp_ms", b"released_timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "folder", b"folder", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__released_timestamp_ms: _TypeAlias = _typing.Literal["released_timestamp_ms"]  # noqa: Y015
+    _WhichOneofArgType__released_timestamp_ms: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__released_timestamp_ms) -> _WhichOneofReturnType__released_timestamp_ms | None: ...
 
 Global___TierRecord: _TypeAlias = TierRecord  # noqa: Y015
 

@@ -176,6 +176,7 @@ class TierManifest(_message.Message):
     OUTCOMES_FIELD_NUMBER: _builtins.int
     IS_BACKUP_ONLY_FIELD_NUMBER: _builtins.int
     MARKERS_END_FIELD_NUMBER: _builtins.int
+    BASE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The manifest's own name in the partition's folder."""
     start_offset: _builtins.int
@@ -188,9 +189,13 @@ class TierManifest(_message.Message):
     """As in TierRecord."""
     markers_end: _builtins.int
     """As in TierRecord."""
+    base: _builtins.str
+    """An earlier manifest in the same folder that lists the objects before `objects`, and may have a base itself;
+    empty = none. From feature level 15 on.
+    """
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierEntry]:
-        """In offset order and without gaps."""
+        """In offset order and without gaps. With `base`, only the last ones."""
 
     @_builtins.property
     def epochs(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierEpoch]:
@@ -212,10 +217,11 @@ class TierManifest(_message.Message):
         outcomes: _abc.Iterable[_metadata_pb2.TierOutcome] | None = ...,
         is_backup_only: _builtins.bool = ...,
         markers_end: _builtins.int = ...,
+        base: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "markers_end", b"markers_end", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "markers_end", b"markers_end", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -350,10 +356,13 @@ class DescribeUploadsResponse(_message.Message):
 
     BUCKET_PROBLEM_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    SWEEP_PROBLEM_FIELD_NUMBER: _builtins.int
     bucket_problem: _builtins.str
     """Why this broker cannot use the bucket, such as a missing library, credential or marker, or a download that has
     just failed; empty = no problem.
     """
+    sweep_problem: _builtins.str
+    """Why the folder of a deleted topic could not be emptied; empty = no problem."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionUploads]:
         """The partitions that it leads and that have `tier=on` or a pointer, sorted by topic and partition."""
@@ -363,10 +372,11 @@ class DescribeUploadsResponse(_message.Message):
         *,
         bucket_problem: _builtins.str = ...,
         partitions: _abc.Iterable[Global___PartitionUploads] | None = ...,
+        sweep_problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bucket_problem", b"bucket_problem", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bucket_problem", b"bucket_problem", "partitions", b"partitions", "sweep_problem", b"sweep_problem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -392,6 +402,8 @@ class PartitionUploads(_message.Message):
     PROBLEM_FIELD_NUMBER: _builtins.int
     SWEEP_PROBLEM_FIELD_NUMBER: _builtins.int
     READ_PROBLEM_FIELD_NUMBER: _builtins.int
+    RECOVERY_PROBLEM_FIELD_NUMBER: _builtins.int
+    IS_MOVING_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The topic name."""
     topic_id: _builtins.bytes
@@ -421,7 +433,11 @@ class PartitionUploads(_message.Message):
     sweep_problem: _builtins.str
     """Why the last sweep deleted nothing, such as a cloned cluster that shares the folder; empty = no problem."""
     read_problem: _builtins.str
-    """The missing or damaged object that a read last met, until it has been read successfully; empty = none."""
+    """The missing or damaged object that a read or a check last met, until it is found intact; empty = none."""
+    recovery_problem: _builtins.str
+    """After a forced recovery: why writers, and readers of the bucket's records, are waiting; empty = they are not."""
+    is_moving: _builtins.bool
+    """Its objects are still in a folder that the cluster no longer writes to."""
     def __init__(
         self,
         *,
@@ -439,10 +455,12 @@ class PartitionUploads(_message.Message):
         problem: _builtins.str = ...,
         sweep_problem: _builtins.str = ...,
         read_problem: _builtins.str = ...,
+        recovery_problem: _builtins.str = ...,
+        is_moving: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["high_watermark", b"high_watermark", "local_bytes", b"local_bytes", "local_start_offset", b"local_start_offset", "overdue_ms", b"overdue_ms", "partition", b"partition", "pending_bytes", b"pending_bytes", "problem", b"problem", "read_problem", b"read_problem", "start_offset", b"start_offset", "sweep_problem", b"sweep_problem", "topic", b"topic", "topic_id", b"topic_id", "uploaded_bytes", b"uploaded_bytes", "uploaded_end_offset", b"uploaded_end_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["high_watermark", b"high_watermark", "is_moving", b"is_moving", "local_bytes", b"local_bytes", "local_start_offset", b"local_start_offset", "overdue_ms", b"overdue_ms", "partition", b"partition", "pending_bytes", b"pending_bytes", "problem", b"problem", "read_problem", b"read_problem", "recovery_problem", b"recovery_problem", "start_offset", b"start_offset", "sweep_problem", b"sweep_problem", "topic", b"topic", "topic_id", b"topic_id", "uploaded_bytes", b"uploaded_bytes", "uploaded_end_offset", b"uploaded_end_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -553,3 +571,167 @@ class RequestedUpload(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RequestedUpload: _TypeAlias = RequestedUpload  # noqa: Y015
+
+@_typing.final
+class RepairUploadsRequest(_message.Message):
+    """Partitions to repair."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPAIR_ID_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    DEEP_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    repair_id: _builtins.bytes
+    """16 random bytes chosen by the client. A request with the same id asks for the outcome of the same repair."""
+    deep: _builtins.bool
+    """Download every object and check its checksums, instead of checking only its size."""
+    validate_only: _builtins.bool
+    """Report what is wrong without changing anything."""
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___RepairTarget]:
+        """Each partition may appear only once."""
+
+    def __init__(
+        self,
+        *,
+        repair_id: _builtins.bytes = ...,
+        partitions: _abc.Iterable[Global___RepairTarget] | None = ...,
+        deep: _builtins.bool = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deep", b"deep", "partitions", b"partitions", "repair_id", b"repair_id", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RepairUploadsRequest: _TypeAlias = RepairUploadsRequest  # noqa: Y015
+
+@_typing.final
+class RepairTarget(_message.Message):
+    """One partition to repair."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    MAY_LOSE_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    @_builtins.property
+    def may_lose(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetSpan]:
+        """The offsets that may be given up. If others are gone too, nothing is changed."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        may_lose: _abc.Iterable[Global___OffsetSpan] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["may_lose", b"may_lose", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RepairTarget: _TypeAlias = RepairTarget  # noqa: Y015
+
+@_typing.final
+class OffsetSpan(_message.Message):
+    """Consecutive offsets of a partition."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    start_offset: _builtins.int
+    """The first offset."""
+    end_offset: _builtins.int
+    """The offset after the last."""
+    def __init__(
+        self,
+        *,
+        start_offset: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "start_offset", b"start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OffsetSpan: _TypeAlias = OffsetSpan  # noqa: Y015
+
+@_typing.final
+class RepairUploadsResponse(_message.Message):
+    """The state of each repair."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___RepairedUploads]:
+        """In request order."""
+
+    def __init__(
+        self,
+        *,
+        partitions: _abc.Iterable[Global___RepairedUploads] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RepairUploadsResponse: _TypeAlias = RepairUploadsResponse  # noqa: Y015
+
+@_typing.final
+class RepairedUploads(_message.Message):
+    """The state of one partition's repair."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    IS_DONE_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    IS_DAMAGED_FIELD_NUMBER: _builtins.int
+    GONE_FIELD_NUMBER: _builtins.int
+    IS_REPAIRED_FIELD_NUMBER: _builtins.int
+    is_done: _builtins.bool
+    """The repair has ended, and `is_damaged`, `gone` and `is_repaired` are its outcome."""
+    problem: _builtins.str
+    """Until then: why its last attempt failed; empty = none has."""
+    is_damaged: _builtins.bool
+    """An object or a manifest was missing or damaged."""
+    is_repaired: _builtins.bool
+    """The pointer no longer names what was missing or damaged."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """NOT_LEADER and the like; absent on success."""
+
+    @_builtins.property
+    def gone(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetSpan]:
+        """The offsets that are neither in the bucket nor on the leader's disk, in order."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        is_done: _builtins.bool = ...,
+        problem: _builtins.str = ...,
+        is_damaged: _builtins.bool = ...,
+        gone: _abc.Iterable[Global___OffsetSpan] | None = ...,
+        is_repaired: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "gone", b"gone", "is_damaged", b"is_damaged", "is_done", b"is_done", "is_repaired", b"is_repaired", "problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RepairedUploads: _TypeAlias = RepairedUploads  # noqa: Y015

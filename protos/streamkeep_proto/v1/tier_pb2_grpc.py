@@ -45,6 +45,11 @@ class TierServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowResponse.FromString,
                 _registered_method=True)
+        self.RepairUploads = channel.unary_unary(
+                '/streamkeep.v1.TierService/RepairUploads',
+                request_serializer=streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsResponse.FromString,
+                _registered_method=True)
 
 
 class TierServiceServicer:
@@ -66,6 +71,14 @@ class TierServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RepairUploads(self, request, context):
+        """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
+        repeats the request until every partition is done. Requires feature level 15.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_TierServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -78,6 +91,11 @@ def add_TierServiceServicer_to_server(servicer, server):
                     servicer.UploadNow,
                     request_deserializer=streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowResponse.SerializeToString,
+            ),
+            'RepairUploads': grpc.unary_unary_rpc_method_handler(
+                    servicer.RepairUploads,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -135,6 +153,33 @@ class TierService:
             '/streamkeep.v1.TierService/UploadNow',
             streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_tier__pb2.UploadNowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RepairUploads(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.TierService/RepairUploads',
+            streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_tier__pb2.RepairUploadsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -45,6 +45,10 @@ class TierServiceStub:
     """Asks the leader to upload partitions up to given offsets without waiting for their segments to fill. It responds
     at once. The caller watches the pointers, and asks again if a leader changes.
     """
+    RepairUploads: _grpc.UnaryUnaryMultiCallable[_tier_pb2.RepairUploadsRequest, _tier_pb2.RepairUploadsResponse]
+    """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
+    repeats the request until every partition is done. Requires feature level 15.
+    """
 
 @_typing.type_check_only
 class TierServiceAsyncStub(TierServiceStub):
@@ -56,6 +60,10 @@ class TierServiceAsyncStub(TierServiceStub):
     UploadNow: _aio.UnaryUnaryMultiCallable[_tier_pb2.UploadNowRequest, _tier_pb2.UploadNowResponse]  # type: ignore[assignment]
     """Asks the leader to upload partitions up to given offsets without waiting for their segments to fill. It responds
     at once. The caller watches the pointers, and asks again if a leader changes.
+    """
+    RepairUploads: _aio.UnaryUnaryMultiCallable[_tier_pb2.RepairUploadsRequest, _tier_pb2.RepairUploadsResponse]  # type: ignore[assignment]
+    """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
+    repeats the request until every partition is done. Requires feature level 15.
     """
 
 class TierServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -77,6 +85,16 @@ class TierServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_tier_pb2.UploadNowResponse, _abc.Awaitable[_tier_pb2.UploadNowResponse]]:
         """Asks the leader to upload partitions up to given offsets without waiting for their segments to fill. It responds
         at once. The caller watches the pointers, and asks again if a leader changes.
+        """
+
+    @_abc_1.abstractmethod
+    def RepairUploads(
+        self,
+        request: _tier_pb2.RepairUploadsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_tier_pb2.RepairUploadsResponse, _abc.Awaitable[_tier_pb2.RepairUploadsResponse]]:
+        """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
+        repeats the request until every partition is done. Requires feature level 15.
         """
 
 def add_TierServiceServicer_to_server(servicer: TierServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
