@@ -6,15 +6,26 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from streamkeep_common.errors import BatchTooLargeError
-from streamkeep_common.limits import KIB
+from streamkeep_common.limits import KIB, MAX_BATCH_BYTES
 
 if TYPE_CHECKING:
     from streamkeep.producer.delivery import Delivery
     from streamkeep.producer.producer import Producer
 
-TOPIC_SETTINGS = {"retention_ms": "-1", "timestamp_after_max_ms": "-1"}
+TOPIC_SETTINGS = {
+    "cleanup_policy": "delete",
+    "retention_ms": "-1",
+    "retention_bytes": "-1",
+    "timestamp_type": "create",
+    "timestamp_before_max_ms": "-1",
+    "timestamp_after_max_ms": "-1",
+    "max_batch_bytes": str(MAX_BATCH_BYTES),
+    "durability": "fsync",
+    "unclean_leader_election": "off",
+}
 """The settings of a dead-letter topic. Dead letters keep their original timestamps, so the topic has no
-retention time, which would delete old ones immediately, and accepts timestamps in the future.
+retention time, which would delete old ones immediately, and accepts timestamps in the future. The others keep
+the cluster's defaults from deleting or refusing a letter.
 """
 
 UNSENDABLE = (TypeError, ValueError, BatchTooLargeError)

@@ -88,6 +88,11 @@ ALTER_TOPIC_SETTINGS = UnaryMethod(
     coordinator.AlterTopicSettingsRequest,
     coordinator.AlterTopicSettingsResponse,
 )
+ALTER_TOPIC_DEFAULTS = UnaryMethod(
+    f"/{ADMIN_SERVICE}/AlterTopicDefaults",
+    coordinator.AlterTopicDefaultsRequest,
+    coordinator.AlterTopicDefaultsResponse,
+)
 LIST_TOPICS = UnaryMethod(
     f"/{ADMIN_SERVICE}/ListTopics", coordinator.ListTopicsRequest, coordinator.ListTopicsResponse
 )

@@ -19,7 +19,7 @@ from streamkeep_common.settings import COORDINATOR_SETTINGS, CoordinatorSettings
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.images import Images
-from streamkeep_coordinator.metadata.create import TopicDefaults
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metrics import CoordinatorMetrics
 from streamkeep_coordinator.quorum.local import LocalCoordinator
 from streamkeep_coordinator.quorum.participation import Participation

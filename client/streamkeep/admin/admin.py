@@ -95,6 +95,7 @@ from streamkeep_common.errors import (
     TransactionHostUnavailableError,
     UnavailableError,
     UnknownBrokerError,
+    UnsupportedFeatureError,
     from_proto,
     raise_if_error,
 )
@@ -108,7 +109,7 @@ from streamkeep_common.image.access import (
     quota_from_record,
     quota_to_record,
 )
-from streamkeep_common.image.features import GROUPS_FEATURE_LEVEL
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
@@ -142,6 +143,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     PREFERRED,
     UNCLEAN,
     AddPartitionsRequest,
+    AlterTopicDefaultsRequest,
+    AlterTopicDefaultsResponse,
     AlterTopicSettings,
     AlterTopicSettingsRequest,
     CancelPlan,
@@ -428,6 +431,29 @@ class Admin:
 
         return await change_topics(list(changes), alter)
 
+    async def alter_topic_defaults(
+        self,
+        *,
+        set: SettingsArgument | None = None,  # noqa: A002 - the name of the protocol field
+        unset: Iterable[str] = (),
+        validate_only: bool = False,
+    ) -> AlterTopicDefaultsResponse:
+        """Set the cluster-wide topic defaults in `set`, and remove those in `unset`.
+
+        They apply at once to all topics that do not override them, and so can delete records. With
+        `validate_only`, the result's `risks` name those topics first. `describe_topic_settings` without a
+        name returns the defaults.
+
+        Raises UnknownSettingError, InvalidSettingError, or UnsupportedFeatureError until `upgrade_features`.
+        """
+        if (await self.describe_cluster()).feature_level < DEFAULTS_FEATURE_LEVEL:
+            raise UnsupportedFeatureError(
+                f"a cluster-wide default needs feature level {DEFAULTS_FEATURE_LEVEL}: upgrade the servers, "
+                "and raise it with `streamctl cluster upgrade`"
+            )
+        request = AlterTopicDefaultsRequest(set=setting_texts(set), unset=unset, validate_only=validate_only)
+        return await self._ask(Target.ACTIVE, methods.ALTER_TOPIC_DEFAULTS, request)
+
     # --- describing topics, the cluster and log directories ---
 
     async def list_topics(
@@ -547,7 +573,7 @@ class Admin:
     # --- settings ---
 
     async def describe_topic_settings(self, name: str = "") -> Settings:
-        """Return a topic's settings or, without a name, the settings that a new topic would get.
+        """Return a topic's settings or, without a name, the defaults that a new topic would get.
 
         Raises UnknownTopicError.
         """

@@ -8,7 +8,11 @@ from streamkeep.user_values import whole_number
 from streamkeep_common.errors import (
     InvalidSettingError,
 )
+from streamkeep_common.mirroring import LOCAL_SETTINGS
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicSetting
 from streamkeep_proto.v1.settings_pb2 import (
+    FROM_CLUSTER,
+    FROM_COORDINATOR,
     FROM_DEFAULT,
     FROM_ENVIRONMENT,
     FROM_FILE,
@@ -32,17 +36,35 @@ the response must fit into one message.
 _SOURCES = {
     FROM_DEFAULT: "default",
     FROM_TOPIC: "topic",
+    FROM_CLUSTER: "cluster",
+    FROM_COORDINATOR: "coordinator",
     FROM_FILE: "file",
     FROM_ENVIRONMENT: "environment",
     FROM_FLAG: "flag",
 }
 
 
-def source_name(setting: DescribedSetting) -> str:
-    """Return where a setting's value comes from: "default", "topic", "file", "environment", "flag" or
-    "unknown".
+def source_name(setting: DescribedSetting | TopicSetting) -> str:
+    """Return where a setting's value comes from: "default", "topic", "cluster", "coordinator", "file",
+    "environment", "flag" or "unknown".
     """
+    if isinstance(setting, TopicSetting) and not setting.source:  # from a coordinator without defaults
+        return "default" if setting.is_default else "topic"
     return _SOURCES.get(setting.source, "unknown")
+
+
+def overrides_in(topic: TopicInfo) -> dict[str, str]:
+    """Return the settings that are set on the topic itself."""
+    return {each.name: each.value for each in topic.settings if source_name(each) == "topic"}
+
+
+def carried_settings(topic: TopicInfo) -> dict[str, str]:
+    """Return the overrides with which a mirror or a restored topic has this topic's values in effect.
+
+    The cluster's defaults for local settings stay behind.
+    """
+    shared = {e.name: e.value for e in topic.settings if not e.is_default and e.name not in LOCAL_SETTINGS}
+    return shared | overrides_in(topic)
 
 
 def setting_texts(given: SettingsArgument | None) -> dict[str, str]:

@@ -77,6 +77,7 @@ class Admin(Handle):
     add_partitions = _blocking(AsyncioAdmin.add_partitions)
     add_partitions_to_topics = _blocking(AsyncioAdmin.add_partitions_to_topics)
     alter_topic_settings = _blocking(AsyncioAdmin.alter_topic_settings)
+    alter_topic_defaults = _blocking(AsyncioAdmin.alter_topic_defaults)
     alter_settings_of_topics = _blocking(AsyncioAdmin.alter_settings_of_topics)
 
     # --- waiting for changes ---

@@ -6,7 +6,7 @@ corrupt or belongs to another cluster. The process must then stop rather than gu
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, TypeVar
 
@@ -14,6 +14,7 @@ from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
+    DEFAULTS_FEATURE_LEVEL,
     GROUPS_FEATURE_LEVEL,
     KAFKA_ADMIN_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
@@ -31,6 +32,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRecord,
     BrokerRemovedRecord,
     ClusterRecord,
+    CoordinatorDefaultsRecord,
     FeatureLevelRecord,
     MetadataRecord,
     MirrorRecord,
@@ -307,14 +309,36 @@ def _follows(draft: TopicDraft, number: int, leader_epoch: int, partition_epoch:
 
 
 def _setting(edit: ImageEdit, record: SettingRecord) -> None:
-    edit.draft(record.topic_id).set(record.name, record.value if record.HasField("value") else None)
+    draft = edit.draft(record.topic_id)
+    draft.overrides = _with_value(draft.overrides, record)
 
 
 def _kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
     _check_level(edit, KAFKA_ADMIN_FEATURE_LEVEL, "a Kafka config")
     draft = edit.draft(record.topic_id)
-    others = {name: text for name, text in draft.kafka_configs.items() if name != record.name}
-    draft.kafka_configs = others | {record.name: record.value} if record.HasField("value") else others
+    draft.kafka_configs = _with_value(draft.kafka_configs, record)
+
+
+def _topic_default(edit: ImageEdit, record: SettingRecord) -> None:
+    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a topic default")
+    edit.set_defaults(edit.defaults._replace(cluster=_with_value(edit.defaults.cluster, record)))
+
+
+def _coordinator_defaults(edit: ImageEdit, record: CoordinatorDefaultsRecord) -> None:
+    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a topic default")
+    settings = {each.name: each.value for each in record.settings}
+    edit.set_defaults(edit.defaults._replace(coordinator=settings), keeps_values=True)
+
+
+def _cluster_kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
+    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a broker config")
+    edit.kafka_configs = _with_value(edit.kafka_configs, record)
+
+
+def _with_value(values: Mapping[str, str], record: SettingRecord) -> dict[str, str]:
+    """Return `values` with the record's value, or without its name if it has none."""
+    others = {name: text for name, text in values.items() if name != record.name}
+    return others | {record.name: record.value} if record.HasField("value") else others
 
 
 def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
@@ -325,8 +349,11 @@ def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
             f"a change to the mirroring state of topic {draft.name} is out of order: version "
             f"{record.version} cannot follow version {draft.mirror.version}"
         )
+    before = draft.resolved(edit.defaults)
     draft.mirror = MirrorRecord()  # a copy, because a submessage would keep the whole entry in memory
     draft.mirror.CopyFrom(record)
+    if before.mirror is not None:  # A promoted mirror takes more defaults, which must not delete its records.
+        draft.keep_values(before, edit.defaults)
 
 
 def _tier_store(edit: ImageEdit, record: TierStoreRecord) -> None:
@@ -386,6 +413,9 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "partition_changes": _partition_changes,
     "setting": _setting,
     "kafka_config": _kafka_config,
+    "topic_default": _topic_default,
+    "coordinator_defaults": _coordinator_defaults,
+    "cluster_kafka_config": _cluster_kafka_config,
     "mirror": _mirror,
     "tier_store": _tier_store,
     "tier": _tier,

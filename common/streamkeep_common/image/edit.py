@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from streamkeep_common.image.access import AccessEdit
+from streamkeep_common.image.defaults import changed_values, resolve
 from streamkeep_common.image.delta import ImageDelta
-from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage, TopicImage
+from streamkeep_common.image.model import BrokerImage, ClusterImage, Defaults, PartitionImage, TopicImage
 from streamkeep_common.image.partition_counts import PartitionCounts
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 
@@ -24,11 +25,11 @@ class TopicDraft:
     """A mutable copy of a topic's metadata. `changed` holds the indexes of new and changed partitions."""
 
     __slots__ = (
-        "_settings",
         "changed",
         "kafka_configs",
         "mirror",
         "name",
+        "overrides",
         "partitions",
         "tiers",
         "topic_id",
@@ -41,25 +42,20 @@ class TopicDraft:
         self.name = topic.name
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
+        self.overrides = topic.overrides
         self.kafka_configs = topic.kafka_configs
         self.changed: dict[int, None] = {}
         self.tiers: dict[int, TierRecord] = {}
         """The new and changed pointers into the bucket."""
-        # Copied on the first change, because most drafts change only partitions.
-        self._settings: dict[str, str] | None = None
 
-    @property
-    def settings_changed(self) -> bool:
-        return self._settings is not None and self._settings != self.was.settings
+    def resolved(self, defaults: Defaults) -> TopicImage:
+        """Return the topic with its settings and its mirror state as they are now."""
+        return resolve(self.was._replace(overrides=self.overrides, mirror=self.mirror), defaults)
 
-    def set(self, name: str, value: str | None) -> None:
-        """Override one of the topic's settings, or restore its default if `value` is None."""
-        if self._settings is None:
-            self._settings = dict(self.was.settings)
-        if value is None:
-            self._settings.pop(name, None)
-        else:
-            self._settings[name] = value
+    def keep_values(self, before: TopicImage, defaults: Defaults) -> None:
+        """Override each setting whose value in effect would differ from the one that it had `before`."""
+        if kept := changed_values(before, self.resolved(defaults)):
+            self.overrides = {**self.overrides, **kept}
 
     def put(self, partition: PartitionImage) -> None:
         """Append the next partition, or replace an existing one."""
@@ -80,13 +76,9 @@ class TopicDraft:
         counts.move([before[n] for n in moved], [after[n] for n in moved])
         counts.add(after[known:])
 
-    def freeze(self) -> TopicImage:
-        partitions = tuple(self.partitions) if self.changed else self.was.partitions
-        settings = self._settings if self.settings_changed else None
-        return self.was._replace(
-            partitions=partitions,
-            settings=self.was.settings if settings is None else settings,
-            mirror=self.mirror,
+    def freeze(self, defaults: Defaults) -> TopicImage:
+        return self.resolved(defaults)._replace(
+            partitions=tuple(self.partitions) if self.changed else self.was.partitions,
             kafka_configs=self.kafka_configs,
             tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
         )
@@ -112,6 +104,8 @@ class ImageEdit:
         self.next_producer_id = image.next_producer_id
         self.tier_store = image.tier_store
         self.deleted_folders = image.deleted_folders
+        self.defaults = image.defaults
+        self.kafka_configs = image.kafka_configs
         self._topics = image.topics.edit()
         self._topic_ids = image.topic_ids.edit()
         self._drafts: dict[bytes, TopicDraft] = {}
@@ -191,6 +185,15 @@ class ImageEdit:
                     epochs = known.leader_epoch + by, known.partition_epoch + by
                     draft.put(known._replace(leader_epoch=epochs[0], partition_epoch=epochs[1]))
 
+    def set_defaults(self, defaults: Defaults, *, keeps_values: bool = False) -> None:
+        """Replace the defaults. With `keeps_values`, each topic gets overrides where it would change."""
+        for topic_id in self._image.topics:
+            if topic_id not in self._removed:
+                self.draft(topic_id)
+        for draft in self._drafts.values() if keeps_values else ():
+            draft.keep_values(draft.resolved(self.defaults), defaults)
+        self.defaults = defaults
+
     def await_longest_logs(self) -> None:
         """Leave every partition without a leader until its replicas have compared their logs.
 
@@ -209,7 +212,7 @@ class ImageEdit:
         while len(self._drafts) > keep:
             draft = self._drafts.pop(next(iter(self._drafts)))
             draft.count_into(self._counts)
-            topic = draft.freeze()
+            topic = draft.freeze(self.defaults)
             # Share the object with the earlier image if the topic is the same there.
             known = similar.topics.get(draft.topic_id)
             self._topics.set(draft.topic_id, known if known is not None and known == topic else topic)
@@ -218,7 +221,7 @@ class ImageEdit:
         """Return the edited metadata image and what changed in it. The edit must not be used again."""
         for topic_id, draft in self._drafts.items():
             draft.count_into(self._counts)
-            self._topics.set(topic_id, draft.freeze())
+            self._topics.set(topic_id, draft.freeze(self.defaults))
         brokers: Mapping[int, BrokerImage] = self._image.brokers
         if self._brokers:
             changed = sorted({**brokers, **self._brokers}.items())
@@ -241,6 +244,8 @@ class ImageEdit:
             access=self._image.access if self._access is None else self._access.freeze(),
             tier_store=self.tier_store,
             deleted_folders=self.deleted_folders,
+            defaults=self.defaults,
+            kafka_configs=self.kafka_configs,
             terms=self._image.terms,
         )
         return after, self._delta(after)
@@ -254,7 +259,11 @@ class ImageEdit:
             after=after,
             removed_topics=tuple(before.topics[key] for key in self._removed),
             changed_partitions=tuple(draft.partitions[n] for draft in drafts for n in draft.changed),
-            changed_settings=tuple(draft.topic_id for draft in known if draft.settings_changed),
+            changed_settings=tuple(
+                draft.topic_id
+                for draft in known
+                if draft.was.settings != after.topics[draft.topic_id].settings
+            ),
             changed_brokers=tuple(self._brokers),
             quorum_changed=before.quorum != after.quorum,
             changed_tiers=tuple(pointer for draft in drafts for pointer in draft.tiers.values()),

@@ -103,7 +103,10 @@ class PartitionImage(NamedTuple):
 
 
 class TopicImage(NamedTuple):
-    """One topic's metadata. `partitions[n]` is partition n, and `settings` holds only the overrides.
+    """One topic's metadata. `partitions[n]` is partition n.
+
+    `overrides` holds the settings that are set on the topic. `settings` adds the cluster's defaults that it
+    takes, and so holds every value in effect except for the built-in defaults.
 
     An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has taken part in
     cross-cluster mirroring. `kafka_configs` holds configs as Kafka's clients gave them, and has no effect.
@@ -119,6 +122,7 @@ class TopicImage(NamedTuple):
     mirror: MirrorRecord | None = None
     kafka_configs: Mapping[str, str] = {}
     tiers: Mapping[int, TierRecord] = {}
+    overrides: Mapping[str, str] = {}
 
     @property
     def is_tiered(self) -> bool:
@@ -142,6 +146,13 @@ class TopicImage(NamedTuple):
     def replication_factor(self) -> int:
         """The largest replica count of any partition, once all reassignments complete."""
         return max((len(each.replicas) - len(each.removing_replicas) for each in self.partitions), default=0)
+
+
+class Defaults(NamedTuple):
+    """The topic defaults that were set for the `cluster`, and those from the `coordinator` settings."""
+
+    cluster: Mapping[str, str] = {}
+    coordinator: Mapping[str, str] = {}
 
 
 class BrokerImage(NamedTuple):
@@ -212,6 +223,9 @@ class ClusterImage:
     `tier_store` is None until tiered storage is enabled; do not modify it. `deleted_folders` holds the
     folders of deleted topics in the bucket, each with the time of the deletion.
 
+    `defaults` lie beneath each topic's overrides. `kafka_configs` holds broker configs as Kafka's clients
+    gave them.
+
     `terms` holds the first entries of the latest Raft terms (see `history`). It describes the log rather than
     the cluster, and two images of one index may remember different numbers of terms.
     """
@@ -233,6 +247,8 @@ class ClusterImage:
     access: AccessImage = field(default_factory=AccessImage)
     tier_store: TierStoreRecord | None = None
     deleted_folders: Mapping[str, int] = field(default_factory=dict)
+    defaults: Defaults = field(default_factory=Defaults)
+    kafka_configs: Mapping[str, str] = field(default_factory=dict)
     terms: tuple[TermStart, ...] = field(default=(), compare=False, repr=False)
 
     @property

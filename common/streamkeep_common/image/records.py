@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from streamkeep_common.image.apply import apply_records
 from streamkeep_common.image.edit import ImageEdit
@@ -14,6 +14,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRecord,
     BrokerRemovedRecord,
     ClusterRecord,
+    CoordinatorDefaultsRecord,
     FeatureLevelRecord,
     MetadataRecord,
     MetadataSnapshot,
@@ -52,6 +53,10 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(tier_store=image.tier_store)
     for folder, deleted_at_ms in sorted(image.deleted_folders.items()):
         yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=deleted_at_ms))
+    if settings := _setting_records(image.defaults.coordinator):
+        yield MetadataRecord(coordinator_defaults=CoordinatorDefaultsRecord(settings=settings))
+    yield from (MetadataRecord(topic_default=each) for each in _setting_records(image.defaults.cluster))
+    yield from (MetadataRecord(cluster_kafka_config=each) for each in _setting_records(image.kafka_configs))
     for topic in image.topics.values():
         yield from _topic_records(topic)
 
@@ -83,12 +88,16 @@ def _broker_records(broker: BrokerImage) -> Iterator[MetadataRecord]:
         )
 
 
+def _setting_records(values: Mapping[str, str], topic_id: bytes = b"") -> list[SettingRecord]:
+    return [SettingRecord(topic_id=topic_id, name=name, value=text) for name, text in sorted(values.items())]
+
+
 def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
     yield MetadataRecord(topic=TopicRecord(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
-    for name, value in sorted(topic.settings.items()):
-        yield MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
-    for name, value in sorted(topic.kafka_configs.items()):
-        yield MetadataRecord(kafka_config=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
+    for each in _setting_records(topic.overrides, topic.topic_id):
+        yield MetadataRecord(setting=each)
+    for each in _setting_records(topic.kafka_configs, topic.topic_id):
+        yield MetadataRecord(kafka_config=each)
     for partition in topic.partitions:
         yield MetadataRecord(partition=to_partition_record(partition))
     if topic.mirror is not None:

@@ -34,6 +34,7 @@ _FORWARDED_CALLS: Final = frozenset(
         methods.DELETE_TOPICS,
         methods.ADD_PARTITIONS,
         methods.ALTER_TOPIC_SETTINGS,
+        methods.ALTER_TOPIC_DEFAULTS,
         methods.DESCRIBE_PROCESS_SETTINGS,
         methods.LIST_ACLS,
         methods.ALTER_ACLS,

@@ -105,13 +105,14 @@ COORDINATOR_SETTINGS = SettingsTable(
             Integer(1, MAX_REPLICATION_FACTOR),
             "2",
             "The min_insync_replicas of a topic that is created without one, capped at its replication "
-            "factor.",
+            "factor. A cluster-wide default takes precedence.",
         ),
         (
             "default_tier",
             Choice(("off", "on")),
             "off",
-            "The `tier` of a topic that is created without one, once tiered storage is enabled.",
+            "The `tier` of a topic that is created without one, once tiered storage is enabled. A "
+            "cluster-wide default takes precedence.",
         ),
         (
             "leader_balance_ms",

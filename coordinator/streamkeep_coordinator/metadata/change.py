@@ -1,8 +1,9 @@
-"""Commands that delete topics and change their settings."""
+"""Commands that delete topics, and change their settings and the cluster's defaults for them."""
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Collection, Mapping
+from functools import cache, partial
 
 from streamkeep_common.errors import (
     EligibleLeadersNotAvailableError,
@@ -11,14 +12,23 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.defaults import changed_values, resolve
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.mirroring import LOCAL_SETTINGS
-from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS
+from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
-from streamkeep_coordinator.metadata.kafka_configs import kafka_config_records
+from streamkeep_coordinator.metadata.kafka_configs import (
+    check_flush_configs,
+    cluster_config_records,
+    kafka_config_records,
+)
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_topic
+from streamkeep_coordinator.metadata.limits import MAX_ITEMS_PER_REQUEST
 from streamkeep_coordinator.metadata.mirrors import check_may_change
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
+from streamkeep_coordinator.metadata.risks import risks
 from streamkeep_coordinator.metadata.tier_pointers import repurposed_pointers
 from streamkeep_coordinator.metadata.tier_store import (
     check_tier_settings,
@@ -26,7 +36,10 @@ from streamkeep_coordinator.metadata.tier_store import (
     without_idle_tier_settings,
 )
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY, check_settings_known, is_flushed
+from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
+    AlterTopicDefaultsRequest,
+    AlterTopicDefaultsResponse,
     AlterTopicSettings,
     AlterTopicSettingsRequest,
     AlterTopicSettingsResponse,
@@ -50,12 +63,58 @@ def delete_topics(
 
 
 def alter_topic_settings(
-    image: ClusterImage, request: AlterTopicSettingsRequest
+    image: ClusterImage, request: AlterTopicSettingsRequest, *, defaults: TopicDefaults = NO_DEFAULTS
 ) -> Decision[AlterTopicSettingsResponse]:
     """Change topic settings, atomically per topic. Setting a value that is already set changes nothing."""
     draft = Draft(image)
-    outcomes = [outcome_of(item.name, partial(_alter, draft, item)) for item in request.topics]
+    defaults.seed(draft)
+    outcomes = [outcome_of(item.name, partial(_alter, draft, item, defaults)) for item in request.topics]
     return draft.decide(AlterTopicSettingsResponse(outcomes=outcomes), validate_only=request.validate_only)
+
+
+def alter_topic_defaults(
+    image: ClusterImage, request: AlterTopicDefaultsRequest, *, defaults: TopicDefaults = NO_DEFAULTS
+) -> Decision[AlterTopicDefaultsResponse]:
+    """Change the cluster's defaults. Nothing changes if a topic that takes them could not be given them."""
+    check_level(image, DEFAULTS_FEATURE_LEVEL, "a cluster-wide default")
+    given = TOPIC_SETTINGS.validate(dict(request.set))
+    wanted = _wanted(given, request.unset)
+    check_tier_settings(image, TopicImage(b"", ""), given)
+    draft = Draft(image)
+    defaults.seed(draft)
+    before = draft.image
+    draft.write(
+        *cluster_config_records(
+            before, request.kafka_configs, unset=request.unset_kafka_configs, settings=wanted
+        ),
+        *(
+            MetadataRecord(topic_default=SettingRecord(name=name, value=value))
+            for name, value in wanted.items()
+            if before.defaults.cluster.get(name) != value
+        ),
+    )
+    after = draft.image
+    pairs = [(before.topics[each.topic_id], each) for each in after.topics.values()]
+    changed = sorted((pair for pair in pairs if changed_values(*pair)), key=lambda pair: pair[0].name)
+    for old, new in changed:
+        draft.write(*_consequences(old, new), *reelect_topic(after, new))
+    return draft.decide(_effects(changed), validate_only=request.validate_only)
+
+
+def _effects(changed: Collection[tuple[TopicImage, TopicImage]]) -> AlterTopicDefaultsResponse:
+    """Describe what a change of the defaults does to these topics, each given as it was and as it will be."""
+    parsed = cache(lambda items: TopicSettings.of(dict(items)))  # Most topics have the same settings.
+    at_risk: dict[tuple[str, str], list[str]] = {}
+    for pair in changed:
+        old, new = (parsed(tuple(each.settings.items())) for each in pair)
+        for risk in risks(pair[1], old, new):
+            at_risk.setdefault(risk, []).append(pair[1].name)
+    answer = AlterTopicDefaultsResponse(changed_topics=len(changed))
+    for (setting, effect), names in sorted(at_risk.items()):
+        answer.risks.add(
+            setting=setting, effect=effect, topic_count=len(names), topics=names[:MAX_ITEMS_PER_REQUEST]
+        )
+    return answer
 
 
 def _delete_name(draft: Draft, name: str, now_ms: int) -> TopicOutcome:
@@ -77,27 +136,36 @@ def _delete(draft: Draft, topic: TopicImage, now_ms: int) -> TopicOutcome:
     return success(topic)
 
 
-def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
-    topic = find_topic(draft.image, item.name)
-    for name in item.unset:
-        if name in item.set:
+def _wanted(given: Mapping[str, str], unset: Collection[str]) -> dict[str, str | None]:
+    """Return the new value of each setting that a request names, or None if it is unset."""
+    for name in unset:
+        if name in given:
             raise InvalidRequestError(f"setting {name} is both set and unset")
+    return {**given, **{TOPIC_SETTINGS[name].name: None for name in sorted(unset)}}
+
+
+def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> TopicOutcome:
+    topic = find_topic(draft.image, item.name)
     given = without_idle_tier_settings(
         draft.image, TOPIC_SETTINGS.validate(dict(item.set)), item.kafka_configs
     )
-    wanted: dict[str, str | None] = dict(given)
-    wanted |= {TOPIC_SETTINGS[name].name: None for name in sorted(item.unset)}
+    wanted = _wanted(given, item.unset)
+    copied = defaults.copied(draft.image, internal=topic.internal)
+    wanted |= {name: copied[name] for name in item.unset if name in copied and name in topic.overrides}
     if topic.internal and wanted.get(CLEANUP_POLICY, COMPACT) != COMPACT:
         raise InternalTopicError(f"{topic.name} is an internal topic: its cleanup_policy must remain compact")
-    changed = {name for name, value in wanted.items() if topic.settings.get(name) != value}
+    changed = {name for name, value in wanted.items() if topic.overrides.get(name) != value}
     if changed - LOCAL_SETTINGS or item.mirror_version:
         check_may_change(topic, item.mirror_version)
-    settings = {name: value for name, value in {**topic.settings, **wanted}.items() if value is not None}
     check_settings_known(draft.image, given)
     check_tier_settings(draft.image, topic, given)
-    _check_durability(topic, topic._replace(settings=settings))
+    overrides = {name: value for name, value in {**topic.overrides, **wanted}.items() if value is not None}
+    configs = {
+        name: text for name, text in topic.kafka_configs.items() if name not in item.unset_kafka_configs
+    }
+    after = topic._replace(overrides=overrides, kafka_configs=configs | dict(item.kafka_configs))
     draft.write(
-        *repurposed_pointers(topic, topic._replace(settings=settings)),
+        *_consequences(topic, resolve(after, draft.image.defaults)),
         *kafka_config_records(
             draft.image, topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted
         ),
@@ -109,6 +177,13 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     )
     draft.write(*reelect_topic(draft.image, draft.image.topics[topic.topic_id]))
     return success(draft.image.topics[topic.topic_id])
+
+
+def _consequences(before: TopicImage, after: TopicImage) -> list[MetadataRecord]:
+    """Return the records that a change of a topic's settings needs. Raises if the change is not possible."""
+    _check_durability(before, after)
+    check_flush_configs(before, after)
+    return repurposed_pointers(before, after)
 
 
 def _check_durability(before: TopicImage, after: TopicImage) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from functools import partial
 
 from streamkeep_common.errors import (
@@ -14,6 +13,7 @@ from streamkeep_common.errors import (
     TopicExistsError,
 )
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
+from streamkeep_common.image.defaults import resolve
 from streamkeep_common.limits import (
     ID_BYTES,
     MAX_PARTITIONS_PER_TOPIC,
@@ -23,8 +23,9 @@ from streamkeep_common.limits import (
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
-from streamkeep_coordinator.metadata.kafka_configs import kafka_config_records
+from streamkeep_coordinator.metadata.kafka_configs import check_flush_configs, kafka_config_records
 from streamkeep_coordinator.metadata.limits import (
     MAX_NEW_PARTITIONS_PER_REQUEST,
     MAX_PARTITIONS_PER_CLUSTER,
@@ -39,7 +40,7 @@ from streamkeep_coordinator.metadata.placement.placement import (
     fenced_candidates,
 )
 from streamkeep_coordinator.metadata.tier_store import check_tier_settings, without_idle_tier_settings
-from streamkeep_coordinator.metadata.topic_settings import MIN_INSYNC_REPLICAS, check_settings_known
+from streamkeep_coordinator.metadata.topic_settings import check_settings_known
 from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsRequest,
     AddPartitionsResponse,
@@ -51,16 +52,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     TopicOutcome,
 )
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, PartitionRecord, SettingRecord, TopicRecord
-
-
-@dataclass(frozen=True, slots=True)
-class TopicDefaults:
-    """Defaults for new topics. The default replication factor is capped at the number of brokers."""
-
-    partitions: int = 6
-    replication_factor: int = 3
-    min_insync_replicas: int = 2
-    is_tiered: bool = False
 
 
 def create_topics(
@@ -75,6 +66,7 @@ def create_topics(
     A client-supplied id makes the request idempotent: a retry finds the topic with that id and succeeds.
     """
     draft = Draft(image)
+    defaults.seed(draft)
     outcomes = [
         outcome_of(topic.name, partial(_create, draft, topic, topic.topic_id or chosen_id, defaults))
         for topic, chosen_id in zip(request.topics, chosen_ids, strict=True)
@@ -107,8 +99,7 @@ def create_topic(
     if known is not None:
         return success(known)
     topic_id = _new_id(draft, chosen_id)
-    may_be_tiered = draft.image.tier_store is not None and not internal
-    settings = TOPIC_SETTINGS.validate(initial_settings(new.settings, defaults, may_be_tiered=may_be_tiered))
+    settings = TOPIC_SETTINGS.validate(defaults.copied(draft.image, internal=internal) | dict(new.settings))
     settings = without_idle_tier_settings(draft.image, settings, new.kafka_configs)
     check_settings_known(draft.image, settings)
     count = new.partitions or defaults.partitions
@@ -116,6 +107,8 @@ def create_topic(
     replicas = _replication_factor(draft.image, new, defaults, internal=internal)
     topic = TopicImage(topic_id, new.name, internal=internal)
     check_tier_settings(draft.image, topic, settings)
+    configured = topic._replace(overrides=settings, kafka_configs=new.kafka_configs)
+    check_flush_configs(topic, resolve(configured, draft.image.defaults))
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
@@ -170,19 +163,6 @@ def _add_partitions(draft: Draft, item: PartitionCount) -> TopicOutcome:
     replicas = topic.replication_factor
     draft.write(*_new_partitions(draft.image, topic, missing, replicas, item.assignments))
     return success(draft.image.topics[topic.topic_id])
-
-
-def initial_settings(
-    asked: Mapping[str, str], defaults: TopicDefaults, *, may_be_tiered: bool
-) -> dict[str, str]:
-    """Return a new topic's settings: the requested ones, plus the cluster's defaults."""
-    settings = dict(asked)
-    if defaults.is_tiered and may_be_tiered:
-        settings.setdefault("tier", "on")
-    wanted = str(defaults.min_insync_replicas)
-    if MIN_INSYNC_REPLICAS not in settings and wanted != TOPIC_SETTINGS[MIN_INSYNC_REPLICAS].default:
-        settings[MIN_INSYNC_REPLICAS] = wanted
-    return settings
 
 
 def _check_partitions(draft: Draft, total: int, added: int) -> None:

@@ -12,8 +12,9 @@ from streamkeep_common.topics import (
     TRANSACTIONS_PARTITIONS,
     TRANSACTIONS_TOPIC,
 )
-from streamkeep_coordinator.metadata.create import TopicDefaults, create_topic
+from streamkeep_coordinator.metadata.create import create_topic
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.placement.placement import candidates
 from streamkeep_coordinator.metadata.placement.plans import RackRepairTargets, reassign_partitions
@@ -54,6 +55,7 @@ def create_internal_topic(
     if image.topic(name) is None:
         partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
         new = NewTopic(name=name, partitions=partitions, settings=INTERNAL_SETTINGS)
+        defaults.seed(draft)
         try:
             create_topic(draft, new, chosen_id, defaults, internal=True)
         except InvalidReplicationFactorError as error:

@@ -10,17 +10,18 @@ from streamkeep_common.image import (
     ClusterImage,
     TopicImage,
 )
+from streamkeep_common.image.defaults import BUILT_IN, lookup, taken_by
+from streamkeep_common.image.model import Defaults
 from streamkeep_common.settings import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, Origin, described
 from streamkeep_common.settings.topic import NO_CLEANUP
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import TopicSetting
-from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, FROM_TOPIC, DescribedSetting
+from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, DescribedSetting
 
 MIN_INSYNC_REPLICAS = "min_insync_replicas"
 UNCLEAN_LEADER_ELECTION = "unclean_leader_election"
 DURABILITY = "durability"
 CLEANUP_POLICY = "cleanup_policy"
-_DEFAULTS = TOPIC_SETTINGS.defaults()
 
 
 def min_insync_replicas(topic: TopicImage) -> int:
@@ -52,32 +53,24 @@ def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> No
 
 
 def _value(topic: TopicImage, name: str) -> str:
-    return topic.settings.get(name, _DEFAULTS[name])
+    return topic.settings.get(name, BUILT_IN[name])
 
 
-def all_settings(topic: TopicImage) -> list[TopicSetting]:
+def all_settings(image: ClusterImage, topic: TopicImage) -> list[TopicSetting]:
     """Return all settings of the topic, including defaults, in definition order."""
+    defaults = taken_by(topic, image.defaults)
     return [
-        TopicSetting(
-            name=setting.name,
-            value=topic.settings.get(setting.name, _DEFAULTS[setting.name]),
-            is_default=setting.name not in topic.settings,
-        )
-        for setting in TOPIC_SETTINGS
+        TopicSetting(name=name, value=value, is_default=source == FROM_DEFAULT, source=source)
+        for name in BUILT_IN
+        for value, source in lookup(name, topic.overrides, defaults)[:1]
     ]
 
 
-def described_settings(settings: Mapping[str, str]) -> list[DescribedSetting]:
-    """Describe every topic setting with its value, origin and purpose.
-
-    `settings` holds the values that were set explicitly. The other settings have their defaults.
-    """
-    return [
-        described(
-            setting,
-            settings.get(setting.name, _DEFAULTS[setting.name]),
-            Origin(FROM_TOPIC if setting.name in settings else FROM_DEFAULT),
-            read_only=False,
-        )
-        for setting in TOPIC_SETTINGS
-    ]
+def described_settings(defaults: Defaults, overrides: Mapping[str, str]) -> list[DescribedSetting]:
+    """Describe every topic setting with its value, origin and purpose."""
+    settings = []
+    for setting in TOPIC_SETTINGS:
+        value, source = lookup(setting.name, overrides, defaults)[0]
+        settings.append(described(setting, value, Origin(source), read_only=False))
+        settings[-1].default_value = lookup(setting.name, {}, defaults)[0][0]
+    return settings

@@ -12,6 +12,7 @@ from streamkeep_common.image import (
     ClusterImage,
 )
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_proto.v1.coordinator_pb2 import UpgradeFeaturesRequest, UpgradeFeaturesResponse
 from streamkeep_proto.v1.metadata_pb2 import FeatureLevelRecord, MetadataRecord
 
@@ -40,7 +41,7 @@ def supported_feature_level(image: ClusterImage) -> int:
 
 
 def upgrade_features(
-    image: ClusterImage, request: UpgradeFeaturesRequest
+    image: ClusterImage, request: UpgradeFeaturesRequest, *, defaults: TopicDefaults = NO_DEFAULTS
 ) -> Decision[UpgradeFeaturesResponse]:
     """Raise the cluster's feature level to the requested one, or to the highest supported one if that is 0.
 
@@ -53,6 +54,7 @@ def upgrade_features(
     if level != image.feature_level:
         _check(image, level)
         draft.write(MetadataRecord(feature_level=FeatureLevelRecord(level=level)))
+        defaults.seed(draft)
     answer = UpgradeFeaturesResponse(previous_level=image.feature_level, level=level)
     return draft.decide(answer, validate_only=request.validate_only)
 

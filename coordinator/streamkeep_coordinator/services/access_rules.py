@@ -37,6 +37,7 @@ from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterMirrorsRequest,
     AlterMirrorsResponse,
+    AlterTopicDefaultsRequest,
     BrokerInfo,
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -161,6 +162,13 @@ async def _alter_mirrors(caller: Caller, request: AlterMirrorsRequest, proceed: 
     return await proceed(request)
 
 
+async def _alter_topic_defaults(caller: Caller, request: AlterTopicDefaultsRequest, proceed: Proceed) -> Any:
+    response = await on_cluster(ALTER)(caller, request, proceed)
+    for risk in response.risks:
+        risk.topics[:] = [name for name in risk.topics if caller.sees_topic(name)]
+    return response
+
+
 def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
     checks = {"topics": lambda caller, topic: caller.check_topic(ALTER, topic.name)}
     return Rule(each_item(method, checks, "outcomes", lambda topic: {"name": topic.name}), audited=True)
@@ -206,6 +214,7 @@ COORDINATOR_RULES: Rules = {
     methods.DELETE_TOPICS: Rule(_delete_topics, audited=True),
     methods.ADD_PARTITIONS: _alter_topics(methods.ADD_PARTITIONS),
     methods.ALTER_TOPIC_SETTINGS: _alter_topics(methods.ALTER_TOPIC_SETTINGS),
+    methods.ALTER_TOPIC_DEFAULTS: Rule(_alter_topic_defaults, audited=True),
     methods.ALTER_MIRRORS: Rule(_alter_mirrors, audited=True),
     methods.FIND_GROUP_HOSTS: Rule(_find_group_hosts),
     methods.FIND_TRANSACTION_HOSTS: Rule(_find_transaction_hosts),

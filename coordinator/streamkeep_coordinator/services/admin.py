@@ -18,6 +18,7 @@ from streamkeep_common.methods import (
     ADD_PARTITIONS,
     ADMIN_SERVICE,
     ALTER_MIRRORS,
+    ALTER_TOPIC_DEFAULTS,
     ALTER_TOPIC_SETTINGS,
     CREATE_TOPICS,
     DELETE_TOPICS,
@@ -34,8 +35,9 @@ from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.metadata import Command
-from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
-from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
+from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings, delete_topics
+from streamkeep_coordinator.metadata.create import add_partitions, create_topics
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
 from streamkeep_coordinator.metadata.upgrade import supported_feature_level, upgrade_features
 from streamkeep_coordinator.services.commands import answer
@@ -59,6 +61,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsResponse,
     AlterMirrorsRequest,
     AlterMirrorsResponse,
+    AlterTopicDefaultsRequest,
+    AlterTopicDefaultsResponse,
     AlterTopicSettingsRequest,
     AlterTopicSettingsResponse,
     CreateTopicsRequest,
@@ -121,6 +125,7 @@ class AdminService:
             DELETE_TOPICS: self.delete_topics,
             ADD_PARTITIONS: self.add_partitions,
             ALTER_TOPIC_SETTINGS: self.alter_topic_settings,
+            ALTER_TOPIC_DEFAULTS: self.alter_topic_defaults,
             ALTER_MIRRORS: self.alter_mirrors,
             LIST_TOPICS: self.list_topics,
             DESCRIBE_TOPICS: self.describe_topics,
@@ -194,13 +199,24 @@ class AdminService:
         self, request: AlterTopicSettingsRequest, _info: CallInfo
     ) -> AlterTopicSettingsResponse:
         check_topics([topic.name for topic in request.topics])
-        command = partial(alter_topic_settings, request=request)
+        command = partial(alter_topic_settings, request=request, defaults=self._defaults)
         return await self._change(
             command,
             AlterTopicSettingsResponse,
             is_done=not request.validate_only,
             is_long=len(request.topics) > 1,  # scanning all partitions takes up to 150 ms per topic
         )
+
+    async def alter_topic_defaults(
+        self, request: AlterTopicDefaultsRequest, _info: CallInfo
+    ) -> AlterTopicDefaultsResponse:
+        command = partial(alter_topic_defaults, request=request, defaults=self._defaults)
+        try:
+            done = await self._controller.execute(command, is_long=True)
+        except StreamkeepError as error:
+            return AlterTopicDefaultsResponse(error=to_proto(error))
+        done.answer.metadata_index = 0 if request.validate_only else done.index
+        return done.answer
 
     async def alter_mirrors(self, request: AlterMirrorsRequest, _info: CallInfo) -> AlterMirrorsResponse:
         check_topics([change.topic_id for change in request.changes])
@@ -216,7 +232,7 @@ class AdminService:
     async def upgrade_features(
         self, request: UpgradeFeaturesRequest, _info: CallInfo
     ) -> UpgradeFeaturesResponse:
-        command = partial(upgrade_features, request=request)
+        command = partial(upgrade_features, request=request, defaults=self._defaults)
         return await answer(self._controller, command, UpgradeFeaturesResponse)
 
     async def list_topics(self, _request: ListTopicsRequest, _info: CallInfo) -> ListTopicsResponse:
@@ -238,7 +254,7 @@ class AdminService:
             return DescribeTopicsResponse(error=to_proto(error))
         described = (named_topic_info(image, name, in_detail=True) for name in request.names)
         if not request.names:
-            described = (topic_info(topic, in_detail=True) for topic in topics_by_name(image))
+            described = (topic_info(image, topic, in_detail=True) for topic in topics_by_name(image))
         topics = await collect(described, lambda topic: len(topic.partitions))
         return DescribeTopicsResponse(topics=topics, stale=stale)
 
@@ -252,6 +268,7 @@ class AdminService:
         brokers = broker_infos(image)
         for broker in brokers:
             broker.fenced |= broker.broker_id in unheard
+            broker.version = self._active_tasks.broker_version(broker.broker_id)
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
             metadata_index=image.index,

@@ -100,12 +100,12 @@ def topics_by_name(image: ClusterImage) -> list[TopicImage]:
     return [image.topics[image.topic_ids[name]] for name in sorted(image.topic_ids)]
 
 
-def topic_info(topic: TopicImage, *, in_detail: bool = False) -> TopicInfo:
+def topic_info(image: ClusterImage, topic: TopicImage, *, in_detail: bool = False) -> TopicInfo:
     return TopicInfo(
         name=topic.name,
         topic_id=topic.topic_id,
         partitions=[_partition_info(each, in_detail=in_detail) for each in topic.partitions],
-        settings=all_settings(topic) if in_detail else (),
+        settings=all_settings(image, topic) if in_detail else (),
         internal=topic.internal,
         mirror=topic.mirror,
         is_tiered=in_detail and topic.is_tiered,
@@ -117,7 +117,7 @@ def named_topic_info(image: ClusterImage, name: str, *, in_detail: bool = False)
     topic = image.topic(name)
     if topic is None:
         return TopicInfo(name=name, error=to_proto(UnknownTopicError(f"there is no topic {name}")))
-    return topic_info(topic, in_detail=in_detail)
+    return topic_info(image, topic, in_detail=in_detail)
 
 
 def identified_topic_info(image: ClusterImage, topic_id: bytes) -> TopicInfo:
@@ -126,7 +126,7 @@ def identified_topic_info(image: ClusterImage, topic_id: bytes) -> TopicInfo:
     if topic is None:
         error = UnknownTopicError(f"there is no topic with id {topic_id[:ID_BYTES].hex()}")
         return TopicInfo(topic_id=topic_id, error=to_proto(error))
-    return topic_info(topic)
+    return topic_info(image, topic)
 
 
 def topic_listing(topic: TopicImage) -> TopicListing:
@@ -154,4 +154,5 @@ def _partition_info(partition: PartitionImage, *, in_detail: bool) -> PartitionI
         removing_replicas=partition.removing_replicas,
         last_members=partition.last_members,
         directory_ids=partition.directory_ids if in_detail else (),
+        move_rate_bytes=partition.move_rate_bytes,
     )

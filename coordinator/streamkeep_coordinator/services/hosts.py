@@ -22,7 +22,7 @@ from streamkeep_common.topics import (
     partition_of_transactional_id,
 )
 from streamkeep_coordinator.controller import Controller
-from streamkeep_coordinator.metadata.create import TopicDefaults
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.internal_topics import create_internal_topic
 from streamkeep_coordinator.services.reads import Reads
 from streamkeep_coordinator.services.requests import check_topics

@@ -160,7 +160,7 @@ async def _send(stream: ServerStream[WatchRequest, WatchResponse], response: Wat
 
 def _wanted(image: ClusterImage, request: GetMetadataRequest) -> Iterator[TopicInfo]:
     if request.all_topics:
-        yield from (topic_info(topic) for topic in topics_by_name(image))
+        yield from (topic_info(image, topic) for topic in topics_by_name(image))
         return
     yield from (named_topic_info(image, name) for name in request.names)
     yield from (identified_topic_info(image, topic_id) for topic_id in request.topic_ids)

@@ -6,10 +6,11 @@ from typing import Any
 
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError, to_proto
 from streamkeep_common.image import FEATURE_LEVELS, ClusterImage
+from streamkeep_common.image.defaults import taken_by
 from streamkeep_common.methods import DESCRIBE_FEATURES, DESCRIBE_TOPIC_SETTINGS
 from streamkeep_common.seams import CallInfo, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
-from streamkeep_coordinator.metadata.create import TopicDefaults, initial_settings
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.topic_settings import described_settings
 from streamkeep_coordinator.metadata.upgrade import processes, supported_feature_level
 from streamkeep_coordinator.services.describe import Describer, collect
@@ -58,8 +59,8 @@ class SettingsAndFeaturesService:
         except StreamkeepError as error:
             return DescribeTopicSettingsResponse(error=to_proto(error))
         if not request.names:
-            settings = initial_settings({}, self._defaults, may_be_tiered=image.tier_store is not None)
-            new = TopicSettingsInfo(settings=described_settings(settings))
+            defaults = image.defaults._replace(coordinator=self._defaults.settings(image))
+            new = TopicSettingsInfo(settings=described_settings(defaults, {}))
             return DescribeTopicSettingsResponse(topics=[new])
         described = (_topic_settings(image, name) for name in request.names)
         return DescribeTopicSettingsResponse(topics=await collect(described, lambda _: SETTINGS_COST))
@@ -100,4 +101,5 @@ def _topic_settings(image: ClusterImage, name: str) -> TopicSettingsInfo:
     if topic is None:
         error = UnknownTopicError(f"there is no topic {name}")
         return TopicSettingsInfo(name=name, error=to_proto(error))
-    return TopicSettingsInfo(name=name, settings=described_settings(topic.settings))
+    settings = described_settings(taken_by(topic, image.defaults), topic.overrides)
+    return TopicSettingsInfo(name=name, settings=settings)

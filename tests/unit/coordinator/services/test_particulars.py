@@ -17,7 +17,12 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     DescribeFeaturesRequest,
     DescribeTopicSettingsRequest,
 )
-from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, FROM_TOPIC, DescribeProcessSettingsRequest
+from streamkeep_proto.v1.settings_pb2 import (
+    FROM_COORDINATOR,
+    FROM_DEFAULT,
+    FROM_TOPIC,
+    DescribeProcessSettingsRequest,
+)
 from tests.unit.coordinator.world import ADDRESS, OneCoordinator, simulate
 
 
@@ -46,7 +51,10 @@ def test_without_a_topic_the_settings_are_those_of_one_created_now() -> None:
         request = DescribeTopicSettingsRequest()
         (new,) = (await world.client.call(DESCRIBE_TOPIC_SETTINGS, request, timeout_s=5)).topics
         told = {each.name: each for each in new.settings}
-        assert (told["min_insync_replicas"].value, told["min_insync_replicas"].source) == ("1", FROM_TOPIC)
+        assert (told["min_insync_replicas"].value, told["min_insync_replicas"].source) == (
+            "1",
+            FROM_COORDINATOR,
+        )
         assert told["durability"].source == FROM_DEFAULT
 
     simulate(scenario, default_min_insync_replicas="1")

@@ -1,0 +1,54 @@
+"""Finds the ways in which a change of a topic's settings may delete its records or stop its writes."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from streamkeep_common.image import TopicImage
+from streamkeep_common.settings import TopicSettings
+
+_WRITE_LIMITS = {
+    "max_batch_bytes": "refuses larger batches",
+    "timestamp_before_max_ms": "refuses records with older timestamps",
+    "timestamp_after_max_ms": "refuses records with later timestamps",
+}
+
+
+def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator[tuple[str, str]]:
+    """Yield each setting whose change from `old` to `new` is a risk, with its effect."""
+    if not topic.is_mirror:  # A mirror has the records of its source, whatever its settings.
+        yield from _deletions(old, new)
+    if old.durability != new.durability == "os":
+        yield "durability", "loses acknowledged records if the power fails"
+    if old.unclean_leader_election != new.unclean_leader_election == "on":
+        yield "unclean_leader_election", "may elect a replica that lacks acknowledged records"
+    if old.tier != new.tier == "off":
+        yield "tier", "stops uploads and backups"
+    for name, effect in _WRITE_LIMITS.items():
+        if _is_lowered(old, new, name):
+            yield name, effect
+    if old.min_insync_replicas < min(new.min_insync_replicas, topic.replication_factor):
+        yield "min_insync_replicas", "refuses writes while fewer replicas are in sync"
+    if new.min_free_bytes > old.min_free_bytes:
+        yield "min_free_bytes", "refuses writes while less space is free"
+
+
+def _deletions(old: TopicSettings, new: TopicSettings) -> Iterator[tuple[str, str]]:
+    if new.compacts and not old.compacts:
+        yield "cleanup_policy", "deletes all but the latest record of each key, and drops those without a key"
+    if new.deletes and not old.deletes and max(new.retention_ms, new.retention_bytes) >= 0:
+        yield "cleanup_policy", "deletes records by age and size"
+    if new.deletes and _is_lowered(old, new, "retention_ms"):
+        yield "retention_ms", "deletes older records"
+    if new.deletes and _is_lowered(old, new, "retention_bytes"):
+        yield "retention_bytes", "deletes the oldest records of larger partitions"
+    if new.compacts and _is_lowered(old, new, "delete_retention_ms"):
+        yield "delete_retention_ms", "deletes tombstones sooner"
+    if new.compacts and _is_lowered(old, new, "min_compaction_lag_ms"):
+        yield "min_compaction_lag_ms", "deletes replaced records sooner"
+
+
+def _is_lowered(old: TopicSettings, new: TopicSettings, name: str) -> bool:
+    before, after = (math.inf if (limit := getattr(each, name)) < 0 else limit for each in (old, new))
+    return after < before

@@ -1,0 +1,228 @@
+"""Defaults lie beneath each topic's overrides, and never weaken state, a mirror or an upgraded topic."""
+
+import pytest
+
+from streamkeep.admin.settings import carried_settings, overrides_in
+from streamkeep.dead_letters import TOPIC_SETTINGS as DEAD_LETTERS
+from streamkeep.streams.options import internal_topic
+from streamkeep_common import errors
+from streamkeep_common.image import SnapshotBuilder, apply, difference, to_records
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
+from streamkeep_common.settings import TopicSettings
+from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
+from streamkeep_coordinator.metadata.create import create_topics
+from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
+from streamkeep_coordinator.metadata.internal_topics import create_internal_topic
+from streamkeep_coordinator.metadata.mirrors import alter_mirrors
+from streamkeep_coordinator.metadata.tier_store import enable_tier
+from streamkeep_coordinator.metadata.upgrade import upgrade_features
+from streamkeep_coordinator.services.describe import named_topic_info
+from streamkeep_proto.v1 import coordinator_pb2 as api
+from streamkeep_proto.v1.metadata_pb2 import (
+    TOPIC_FROZEN,
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    TOPIC_WRITABLE,
+    FeatureLevelRecord,
+    MetadataRecord,
+)
+from streamkeep_proto.v1.settings_pb2 import FROM_CLUSTER, FROM_COORDINATOR, FROM_DEFAULT, FROM_TOPIC
+from tests.unit.coordinator.metadata.layout import Layout
+
+WEAK = {
+    "retention_ms": "1000",
+    "retention_bytes": "1024",
+    "cleanup_policy": "compact,delete",
+    "delete_retention_ms": "0",
+    "durability": "os",
+    "min_insync_replicas": "1",
+    "unclean_leader_election": "on",
+    "max_batch_bytes": "1024",
+    "timestamp_type": "append",
+    "timestamp_before_max_ms": "1",
+}
+FLAGS = TopicDefaults(min_insync_replicas=1, is_tiered=True)
+
+
+class Site(Layout):
+    def __init__(self, level=DEFAULTS_FEATURE_LEVEL, flags=NO_DEFAULTS):
+        super().__init__(0)
+        self.flags = flags
+        self.write(MetadataRecord(feature_level=FeatureLevelRecord(level=level)))
+        for number in (1, 2, 3):
+            self.register(number, max_feature_level=DEFAULTS_FEATURE_LEVEL)
+            self.fence(number, fenced=False)
+
+    def commit(self, decision):
+        """Apply the decision, and check that a snapshot and the delta agree with the result."""
+        before = self.image
+        self.image, delta = apply(before, decision.records, before.index + 1)
+        builder = SnapshotBuilder()
+        builder.add(list(to_records(self.image)))
+        assert builder.finish(self.image.index) == self.image
+        assert sorted(delta.changed_settings) == sorted(difference(before, self.image).changed_settings)
+        for outcome in getattr(decision.answer, "outcomes", ()):
+            errors.raise_if_error(outcome.error)
+        return decision.answer
+
+    def create(self, name, settings=None, **more):
+        topic = api.NewTopic(name=name, partitions=1, settings=settings, **more)
+        request = api.CreateTopicsRequest(topics=[topic])
+        self.commit(create_topics(self.image, request, chosen_ids=[b"i" * 16], defaults=self.flags))
+
+    def create_offsets(self):
+        name = "__consumer_offsets"
+        self.commit(create_internal_topic(self.image, name=name, chosen_id=b"o" * 16, defaults=self.flags))
+
+    def alter(self, name, **change):
+        request = api.AlterTopicSettingsRequest(topics=[{"name": name, **change}])
+        self.commit(alter_topic_settings(self.image, request, defaults=self.flags))
+
+    def defaults(self, **change):
+        request = api.AlterTopicDefaultsRequest(**change)
+        return self.commit(alter_topic_defaults(self.image, request, defaults=self.flags))
+
+    def enable_tier(self):
+        self.commit(enable_tier(self.image, api.EnableTierRequest(url="s3://archive/prod")))
+
+    def become(self, name, state, **more):
+        topic = self.image.topic(name)
+        known = {"topic_id": topic.topic_id, "expected_version": topic.mirror_version, "link": "link"}
+        self.commit(
+            alter_mirrors(self.image, api.AlterMirrorsRequest(changes=[known | more | {"state": state}]))
+        )
+
+    def info(self, name):
+        return named_topic_info(self.image, name, in_detail=True)
+
+    def told(self, name, setting):
+        return next((each.value, each.source) for each in self.info(name).settings if each.name == setting)
+
+    def values(self):
+        return {each.name: TopicSettings.of(each.settings) for each in self.image.topics.values()}
+
+
+def test_each_layer_shows_when_the_one_above_it_is_unset():
+    site, name = Site(flags=FLAGS), "min_insync_replicas"
+    site.create("t", {name: "4"})
+    site.defaults(set={name: "3"})
+    assert site.told("t", name) == ("4", FROM_TOPIC)
+    site.alter("t", unset=[name])
+    assert site.told("t", name) == ("3", FROM_CLUSTER)
+    site.defaults(unset=[name])
+    assert site.told("t", name) == ("1", FROM_COORDINATOR)
+    assert site.told("t", "retention_ms") == ("604800000", FROM_DEFAULT)
+
+
+def test_an_override_that_equals_the_default_outlasts_it():
+    site = Site()
+    site.defaults(set={"retention_ms": "1d"})
+    site.create("t")
+    site.alter("t", set={"retention_ms": "1d"})
+    assert site.defaults(set={"retention_ms": "1h"}).changed_topics == 0
+
+
+@pytest.mark.parametrize("level", [DEFAULTS_FEATURE_LEVEL - 1, DEFAULTS_FEATURE_LEVEL])
+def test_resetting_a_topic_leaves_it_tiered_by_default(level):
+    site = Site(level, FLAGS)
+    site.enable_tier()
+    site.create("t")
+    site.alter("t", unset=["tier", "min_insync_replicas"])
+    assert (site.values()["t"].tier, site.values()["t"].min_insync_replicas) == ("on", 1)
+
+
+def test_raising_the_level_or_changing_the_coordinators_settings_changes_no_existing_topic():
+    site = Site(DEFAULTS_FEATURE_LEVEL - 1)
+    site.create("early")
+    site.create_offsets()
+    site.flags = FLAGS
+    site.enable_tier()
+    site.create("late")
+    before = site.values()
+    site.commit(upgrade_features(site.image, api.UpgradeFeaturesRequest(), defaults=FLAGS))
+    assert site.values() == before
+    assert site.told("early", "tier") == ("off", FROM_TOPIC)
+    site.create("new")
+    assert site.told("new", "tier") == ("on", FROM_COORDINATOR)
+    before, site.flags = site.values(), NO_DEFAULTS
+    site.create("newest")
+    assert site.values() == before | {"newest": TopicSettings.of()}
+
+
+def test_defaults_never_weaken_state_but_can_tier_it():
+    site = Site()
+    site.enable_tier()
+    site.create_offsets()
+    for name in ("__schemas", "__connect", "app.about", "app.offsets", internal_topic("app", "sum", "state")):
+        site.create(name, {"cleanup_policy": "compact"})
+    site.create(internal_topic("app", "sum", "keyed"), {"cleanup_policy": "delete"})
+    site.create("jobs.dead", {"retention_ms": "-1"})
+    before = site.values()
+    assert site.defaults(set=WEAK).changed_topics == 0
+    assert site.values() == before
+    site.defaults(set={"tier": "on"})
+    assert [name for name, each in site.values().items() if each.tier == "off"] == ["__consumer_offsets"]
+
+
+def test_no_default_deletes_or_refuses_dead_letters_under_any_name():
+    site = Site()
+    site.create("rejected", DEAD_LETTERS)
+    assert not site.defaults(set=WEAK).risks
+
+
+def test_a_mirror_has_its_sources_values_before_and_after_a_failover_and_a_failback():
+    source, destination = Site(), Site()
+    source.defaults(set={"segment_ms": "1h", "min_insync_replicas": "3"})
+    source.create("t", {"max_batch_bytes": "2048"})
+    carried = carried_settings(source.info("t"))
+    assert carried == {"segment_ms": "3600000", "max_batch_bytes": "2048"}
+    assert overrides_in(source.info("t")) == {"max_batch_bytes": "2048"}
+    destination.defaults(set=WEAK)
+    destination.create("t", carried, mirror={"state": TOPIC_MIRROR, "link": "link"})
+    local = {"min_insync_replicas": "1", "unclean_leader_election": "on"}
+    expected = {"t": TopicSettings.of(carried | local)}
+    assert destination.values() == expected
+    destination.become("t", TOPIC_PROMOTING)
+    destination.become("t", TOPIC_WRITABLE, promotions=[{"partition": 0}])
+    assert destination.values() == expected
+    destination.alter("t", unset=["retention_ms"])
+    assert destination.told("t", "retention_ms") == ("1000", FROM_CLUSTER)
+    before = source.values()
+    source.become("t", TOPIC_FROZEN)
+    source.become("t", TOPIC_MIRROR)
+    assert source.values() == before
+
+
+def test_a_dry_run_names_the_topics_at_risk_and_changes_nothing():
+    site = Site()
+    site.create("plain")
+    site.create("table", {"cleanup_policy": "compact"})
+    site.create("own", {"retention_ms": "30d"})
+    answer = site.defaults(set={"retention_ms": "1d", "segment_ms": "1h"}, validate_only=True)
+    assert [(each.setting, list(each.topics)) for each in answer.risks] == [("retention_ms", ["plain"])]
+    assert (answer.changed_topics, site.image.defaults.cluster) == (3, {})
+    assert not site.defaults(set={"retention_ms": "-1"}).risks
+    assert [list(each.topics) for each in site.defaults(unset=["retention_ms"]).risks] == [["plain"]]
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ({"set": {"retention": "1d"}}, errors.UnknownSettingError),
+        ({"unset": ["retention"]}, errors.UnknownSettingError),
+        ({"set": {"retention_ms": "soon"}}, errors.InvalidSettingError),
+        ({"set": {"retention_ms": "1d"}, "unset": ["retention_ms"]}, errors.InvalidRequestError),
+        ({"set": {"tier": "on"}}, errors.InvalidSettingError),
+        ({"set": {"durability": "os"}}, errors.InvalidSettingError),
+    ],
+)
+def test_a_default_that_a_topic_could_not_be_given_is_refused(change, error):
+    site = Site()
+    site.create("flushed", kafka_configs={"flush.messages": "1"})
+    with pytest.raises(error):
+        site.defaults(**change)
+
+
+def test_defaults_need_their_feature_level():
+    with pytest.raises(errors.UnsupportedFeatureError):
+        Site(DEFAULTS_FEATURE_LEVEL - 1).defaults(set={"retention_ms": "1d"})
