@@ -414,6 +414,7 @@ SHAPES: Mapping[str, Shape] = {
         "origin_id": "text",
         "settings": {"<setting>": "text"},
         "settings_set": ["text"],
+        "setting_sources": {"<setting>": "text"},
         "tier": [_PARTITION_TIER],
         "partitions": [
             {
@@ -593,6 +594,12 @@ SHAPES: Mapping[str, Shape] = {
     "quorum add": _QUORUM,
     "quorum remove": _QUORUM,
     "quorum transfer": _QUORUM,
+    "cluster defaults": {
+        "settings": {"<setting>": "text"},
+        "sources": {"<setting>": "text"},
+        "changed_topics": "number",
+        "risks": [{"setting": "text", "effect": "text", "count": "number", "topics": ["text"]}],
+    },
     "cluster rebalance": [_MOVE],
     "cluster describe": {
         "cluster_id": "text",

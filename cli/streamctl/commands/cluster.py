@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.defaults import defaults
 from streamctl.commands.rebalance.command import rebalance
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation
@@ -29,9 +30,10 @@ if TYPE_CHECKING:
 
 @click.group(cls=NounGroup)
 def cluster() -> None:
-    """Describe, initialize, rebalance and upgrade the cluster, and check its health."""
+    """Describe, initialize, rebalance and upgrade the cluster, check its health and set its defaults."""
 
 
+cluster.add_command(defaults)
 cluster.add_command(rebalance)
 
 

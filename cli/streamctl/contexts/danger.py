@@ -40,6 +40,15 @@ def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
         raise click.Abort
 
 
+def require_confirmation(invocation: Invocation, question: str, *, yes: bool) -> None:
+    """Like `confirm_change`, for a change whose extent the user has not named. It always needs an answer."""
+    if not (yes or _can_ask()):
+        raise CommandError(
+            "there is no terminal for confirmation, so nothing was changed; pass --yes", ExitCode.USAGE
+        )
+    confirm_change(invocation, question, yes=yes)
+
+
 def warn_of(invocation: Invocation, target: Target) -> None:
     """Show the warnings about the selected context, at most once per command.
 

@@ -11,6 +11,7 @@ from streamctl.reports import tier
 from streamctl.reports.table import Cell, Table
 from streamctl.text import brokers_text, id_list, id_text, setting_text
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep_common.mirroring import state_name
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
@@ -186,7 +187,8 @@ def topic_fields(topic: TopicDescription) -> dict[str, object]:
         "peer_cluster_id": info.mirror.peer_cluster_id or None,
         "origin_id": id_text(info.mirror.origin_id or info.topic_id),
         "settings": {setting.name: setting.value for setting in info.settings},
-        "settings_set": [setting.name for setting in info.settings if not setting.is_default],
+        "settings_set": list(overrides_in(info)),
+        "setting_sources": {setting.name: source_name(setting) for setting in info.settings},
         "tier": [tier.partition_fields(each) for each in topic.tier],
         "partitions": [_partition_fields(topic, each) for each in topic.partitions],
     }
@@ -235,7 +237,8 @@ def partitions_table(topic: TopicDescription) -> Table:
 
 def settings_table(topic: TopicDescription) -> Table:
     rows = [
-        (each.name, setting_text(each.name, each.value), "default" if each.is_default else "set")
+        (each.name, setting_text(each.name, each.value), "set" if source == "topic" else source)
         for each in topic.info.settings
+        for source in [source_name(each)]
     ]
     return Table(("SETTING", "VALUE", "SOURCE"), rows)

@@ -33,7 +33,8 @@ def test_describe_has_the_documented_shape(streamctl: Streamctl) -> None:
     streamctl.produce("shape", b"a\nb\n", "-p", "1")
     topic = streamctl("topic", "describe", "shape", "-o", "json").json
     mirroring = ["state", "link", "peer_cluster_id", "origin_id"]
-    assert list(topic) == ["name", "id", *mirroring, "settings", "settings_set", "tier", "partitions"]
+    settings = ["settings", "settings_set", "setting_sources"]
+    assert list(topic) == ["name", "id", *mirroring, *settings, "tier", "partitions"]
     assert topic["tier"] == []
     assert topic["name"] == "shape" and topic["settings"]["retention_ms"] == "86400000"
     assert topic["settings_set"] == ["retention_ms"]

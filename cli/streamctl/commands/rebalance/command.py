@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING
 
 import click
 
-from streamctl.contexts.danger import confirm_change
-from streamctl.errors import CommandError, ExitCode
+from streamctl.contexts.danger import require_confirmation
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
 from streamctl.text import counted
 from streamctl.ui.output import emit, note
@@ -80,17 +78,9 @@ def rebalance(
     if dry_run or not (proposal.moves or proposal.begun):
         return
     if proposal.moves:
-        _confirm(invocation, "Carry out this plan?", yes=yes)
+        require_confirmation(invocation, "Carry out this plan?", yes=yes)
     ask(invocation, lambda cluster: _run(invocation, cluster, proposal, at_once, rate_bytes))
     note("The rebalance is complete.")
-
-
-def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
-    if not (yes or sys.stdin.isatty()):
-        raise CommandError(
-            "there is no terminal for confirmation, so nothing was changed; pass --yes", ExitCode.USAGE
-        )
-    confirm_change(invocation, question, yes=yes)
 
 
 def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
@@ -135,7 +125,7 @@ def _cancel(invocation: Invocation, *, yes: bool, dry_run: bool) -> None:
 
     moving = ask(invocation, lambda cluster: cluster.admin.list_reassignments())
     if moving and not dry_run:
-        _confirm(invocation, f"Revert the moves of {counted(len(moving), 'partition')}?", yes=yes)
+        require_confirmation(invocation, f"Revert the moves of {counted(len(moving), 'partition')}?", yes=yes)
 
     async def cancel(cluster: Cluster) -> list[PlannedMove]:
         named = [each.topic_partition for each in await cluster.admin.list_reassignments()]

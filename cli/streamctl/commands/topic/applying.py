@@ -12,6 +12,7 @@ from streamctl.text import counted
 from streamkeep_common.errors import StreamkeepError, TopicExistsError, from_proto
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC, SETTING_SOURCE_UNKNOWN
 
 
 class Applied(NamedTuple):
@@ -74,8 +75,13 @@ async def _update(cluster: Cluster, name: str, wanted: NewTopic, *, validate_onl
 
 
 def needed_changes(topic: TopicInfo, wanted: NewTopic) -> TopicChanges:
-    """Return what differs between a topic and its entry in the file. Raises InvalidSettingError."""
-    current = {setting.name: setting.value for setting in topic.settings}
+    """Return what differs between a topic and its entry in the file. Raises InvalidSettingError.
+
+    A value that the topic only takes from a default is set, so that it outlasts a change of that default.
+    """
+    current = {
+        it.name: it.value for it in topic.settings if it.source in (FROM_TOPIC, SETTING_SOURCE_UNKNOWN)
+    }
     settings = {
         name: text
         for name, text in wanted.settings.items()

@@ -13,6 +13,7 @@ from streamctl.reports.balance import shared_machines
 from streamctl.reports.table import Table
 from streamctl.text import counted, setting_text
 from streamctl.ui.output import note
+from streamkeep.admin.settings import overrides_in
 from streamkeep_common.balance import siblings
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.settings import TOPIC_SETTINGS
@@ -61,19 +62,22 @@ async def change_topic(cluster: Cluster, name: str, changes: TopicChanges, *, va
         outcome = await admin.add_partitions(name, changes.partitions, validate_only=validate_only)
     if changes.replication_factor is not None:
         moves = await resize(cluster, name, changes.replication_factor, validate_only=validate_only)
-    return Changed(outcome, moves, differences(before, changes))
+    described = await admin.describe_topic_settings(name) if changes.unset else {}
+    defaults = {each.name: each.default_value for each in described.values()}
+    return Changed(outcome, moves, differences(before, changes, defaults))
 
 
-def differences(before: TopicInfo, changes: TopicChanges) -> list[str]:
+def differences(before: TopicInfo, changes: TopicChanges, defaults: Mapping[str, str]) -> list[str]:
     """Describe each setting or partition count that changes, as in `retention_ms 7d -> 1d`.
 
-    Settings that this version of streamctl does not know are omitted.
+    `defaults` has the values to which settings return. Settings that this version of streamctl does not
+    know are omitted.
     """
     names = sorted({*changes.settings, *changes.unset})
     changed = []
     for setting in [TOPIC_SETTINGS[name] for name in names if name in TOPIC_SETTINGS]:
         name = setting.name
-        new = setting.canonical(changes.settings[name]) if name in changes.settings else setting.default or ""
+        new = setting.canonical(changes.settings[name]) if name in changes.settings else defaults[name]
         old = next((each.value for each in before.settings if each.name == name), setting.default or "")
         if old != new:
             changed.append(f"{name} {setting_text(name, old)} -> {setting_text(name, new)}")
@@ -96,11 +100,10 @@ class NewTopic(NamedTuple):
         out replicas that a reassignment is removing.
         """
         first = other.partitions[0]
-        is_set = {setting.name: setting.value for setting in other.settings if not setting.is_default}
         return NewTopic(
             self.partitions or len(other.partitions),
             self.replication_factor or len(first.replicas) - len(first.removing_replicas),
-            is_set | dict(self.settings),
+            overrides_in(other) | dict(self.settings),
         )
 
 

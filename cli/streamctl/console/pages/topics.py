@@ -14,6 +14,7 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.topics import describe_topic, partitions_table
 from streamctl.text import setting_text, size_text
+from streamkeep.admin.settings import source_name
 from streamkeep_common.settings.topic import TOPIC_SETTINGS
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
@@ -80,7 +81,7 @@ async def settings(visit: Visit) -> Values:
         rows = [
             (each.name, setting_text(each.name, each.value), _description(each.name))
             for each in found
-            if each.is_default == defaults
+            if (source_name(each) != "topic") == defaults
         ]
         return Grid(("SETTING", "VALUE", "DESCRIPTION"), rows)
 

@@ -17,7 +17,7 @@ BEFORE = TopicInfo(
 
 def test_each_change_is_told_with_what_was_before() -> None:
     changes = TopicChanges({"durability": "os"}, ("retention_ms",), 6, None)
-    assert differences(BEFORE, changes) == [
+    assert differences(BEFORE, changes, {"retention_ms": "604800000"}) == [
         "durability fsync -> os",
         "retention_ms 1d -> 7d",
         "partitions 3 -> 6",
@@ -25,8 +25,9 @@ def test_each_change_is_told_with_what_was_before() -> None:
 
 
 def test_what_is_so_already_is_no_change() -> None:
-    assert differences(BEFORE, TopicChanges({"retention_ms": "24h"}, ("durability",), 3, None)) == []
+    changes = TopicChanges({"retention_ms": "24h"}, ("durability",), 3, None)
+    assert differences(BEFORE, changes, {"durability": "fsync"}) == []
 
 
 def test_a_setting_that_only_the_cluster_knows_is_left_out() -> None:
-    assert differences(BEFORE, TopicChanges({"of_tomorrow": "1"}, (), None, None)) == []
+    assert differences(BEFORE, TopicChanges({"of_tomorrow": "1"}, (), None, None), {}) == []
