@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds benchmarks
+	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds benchmarks drills
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -26,6 +26,11 @@ crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS,
 backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
 	tests/connectors/servers.sh
 	$(BIN)/python -m tests.acceptance.backup $(RECORDS)
+
+# ONLY is alone, careless or pairs. PART is a share such as 2/8. CHECKOUT is another checkout after `make setup`.
+drills: setup ## A shop that uses every feature, through every procedure (ONLY, PART, STEPS, SEED, BROKERS, CHECKOUT)
+	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.drills --seed $(or $(SEED),1) $(if $(ONLY),--only $(ONLY)) \
+		$(if $(PART),--part $(PART)) $(if $(STEPS),--steps $(STEPS)) $(if $(BROKERS),--brokers $(BROKERS))
 
 growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
 	$(BIN)/python -m tests.acceptance.growth $(or $(SEED),1)

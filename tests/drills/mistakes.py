@@ -1,0 +1,69 @@
+"""Ordinary things that people do between a safeguard and the accident.
+
+Two more mistakes last for a whole step. With `running`, the clients run when they should be stopped. With
+`interrupted`, the main command gets Ctrl-C or is killed, and is then repeated. `wrong-cluster` comes just
+before a switchover.
+"""
+
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+
+from streamkeep import Acl
+from tests.drills.programs import PATIENCE_S, DrillError
+from tests.drills.shop import TOPICS
+from tests.drills.sites import kafka_options
+
+
+def recreate_a_topic(drill):
+    drill.operator.run("topic", "delete", "visits")
+    drill.ledger.delete("visits")
+    settings = {
+        fact[2]: value for fact, value in drill.ledger.facts.items() if fact[:2] == ("setting", "visits")
+    }
+    with drill.shop.live.connect() as admin:
+        admin.create_topic(
+            "visits",
+            partitions=drill.ledger.facts["partitions", "visits"],
+            settings={name: settings[name] for name in (*TOPICS["visits"], "segment_ms")},
+        )
+
+
+def add_a_partition(drill, topic="orders"):
+    drill.ledger.facts["partitions", topic] += 1
+    drill.operator.run("topic", "add-partitions", topic, drill.ledger.facts["partitions", topic])
+
+
+def change_a_setting(drill):
+    """Through Kafka's protocol. A rule is granted too."""
+    topic, value = drill.rng.choice(list(TOPICS)), str(drill.rng.randrange(10**8, 10**9))
+    change = ConfigEntry("segment.ms", value, incremental_operation=AlterConfigOpType.SET)
+    admin = AdminClient(kafka_options(drill.shop.home, "admin", drill.shop.live.kafka_bootstrap))
+    for each in admin.incremental_alter_configs(
+        [ConfigResource("topic", topic, incremental_configs=[change])]
+    ).values():
+        each.result(PATIENCE_S)
+    drill.ledger.facts["setting", topic, "segment_ms"] = value
+    with drill.shop.live.connect() as admin:
+        for each in admin.add_acls([Acl(f"User:clerk-{value}", "read", "topic", topic)]):
+            drill.ledger.facts["acl", each] = "granted"
+
+
+def back_up_one_topic(drill):
+    drill.operator.run("backup", "create", "--topic", "visits")
+
+
+def read_in_the_standby(drill):
+    """Somebody tries the billing program on the mirror, under the production group's name."""
+    shop = drill.shop
+    program = shop.start_application(
+        "billing", once=True, site=shop.standby, EFFECTS="discarded", BILL_BEFORE_DAY=str(shop.till.day + 1)
+    )
+    if program.wait(PATIENCE_S) != 0:
+        raise DrillError(f"the mirror cannot be read: {program.err[-1_000:]}")
+
+
+MIDWAY = {
+    "recreated": recreate_a_topic,
+    "partitions": add_a_partition,
+    "setting": change_a_setting,
+    "partial-backup": back_up_one_topic,
+}

@@ -1,0 +1,250 @@
+"""The shop's operator, who types commands, remembers what they report, and follows their advice."""
+
+import json
+import re
+import signal
+import time
+from dataclasses import dataclass
+from functools import partial
+
+from streamkeep import StreamkeepError
+from tests.drills.manual import DISASTER, advice_in
+from tests.drills.programs import PATIENCE_S, STREAMCTL, DrillError, wait_for
+from tests.drills.shop import APPLICATIONS
+from tests.drills.sites import number_of
+
+ATTEMPTS = 5
+UNAVAILABLE, UNHEALTHY = 4, 10
+LINK = 'name = "dr"\nsource = "east"\ndestination = "west"\ntopics = ["*"]\nacls = true\n'
+COPY_AGAIN = ("source-gone", "conflict")
+"""The states for which the link's reference says to delete the destination's topic."""
+
+_HELP = {}
+
+
+@dataclass
+class Answer:
+    code: int
+    json: object
+    err: str
+
+    @property
+    def details(self):
+        return self.json.get("details", []) if isinstance(self.json, dict) else []
+
+    @property
+    def statements(self):
+        """Each warning, problem, notice and message, with its subject."""
+        found = self.err.splitlines()
+        if isinstance(self.json, dict):
+            for field in ("warnings", "errors", "problems", "notices", "details"):
+                for each in self.json.get(field) or ():
+                    found.append(each if isinstance(each, str) else " ".join(map(str, each.values())))
+        return found
+
+    @property
+    def text(self):
+        return "\n".join(dict.fromkeys(self.statements))
+
+
+class Operator:
+    def __init__(self, shop, manual, rng, log):
+        self.shop, self.manual, self.rng, self.log = shop, manual, rng, log
+        self.answers = []
+        """Those of the current step."""
+        self.is_interrupted = False
+        self._link = None
+        (shop.home / "dr.toml").write_text(LINK)
+
+    @property
+    def told(self):
+        return [statement for answer in self.answers for statement in answer.statements]
+
+    def ask(self, *words, site=None, meanwhile=None, interrupt=False):
+        """Run a command once, whatever comes of it. `meanwhile` is called repeatedly while it runs."""
+        words = [str(each) for each in words]
+        site = site or self.shop.live
+        variables = {"STREAMCTL_CONTEXT": site.name} if words[0] != "context" else {}
+        program = self.shop.programs.start("-".join(words[:2]), STREAMCTL, [*words, "-o", "json"], variables)
+        if interrupt and program.wait(self.rng.uniform(0.1, 1.5)) is None:
+            program.stop(self.rng.choice((signal.SIGINT, signal.SIGKILL)))
+
+        def has_ended():
+            if meanwhile:
+                meanwhile()
+            return program.wait(0.2) is not None
+
+        wait_for(has_ended, f"`streamctl {' '.join(words)}`", 0, 2 * PATIENCE_S)
+        is_whole = program.out.rstrip().endswith(("}", "]"))
+        answer = Answer(program.wait(), json.loads(program.out) if is_whole else None, program.err)
+        self.log(f"{site.name}$ streamctl {' '.join(words)} -> {answer.code}", answer.text)
+        if "Traceback" in answer.err and not interrupt:
+            raise DrillError(f"`streamctl {' '.join(words)}` crashes: {answer.err[-1_000:]}")
+        self.answers.append(answer)
+        return answer
+
+    def run(self, *words, site=None, meanwhile=None):
+        """Run a command until it succeeds, and do what each refusal advises."""
+        words, followed = self._confirmed(words), []
+        for _ in range(ATTEMPTS):
+            answer = self.ask(*words, site=site, meanwhile=meanwhile)
+            if answer.code == 0:
+                return answer
+            if not self._remedy(answer.text, site, followed, words) and answer.code != UNAVAILABLE:
+                break
+        raise DrillError(f"`streamctl {' '.join(words)}` is refused, and no advice helps: {answer.text}")
+
+    def perform(self, *words, site=None, meanwhile=None):
+        """Run a procedure's main command, which the documents allow to be interrupted and repeated."""
+        if self.is_interrupted:
+            answer = self.ask(*self._confirmed(words), site=site, meanwhile=meanwhile, interrupt=True)
+            if answer.code == 0:
+                return answer
+        return self.run(*words, site=site, meanwhile=meanwhile)
+
+    def follow(self, message, site=None, followed=None, instead_of=()):
+        """Run the first untried command that a message advises, and return whether there was one."""
+        followed = [] if followed is None else followed
+        for words in advice_in(message):
+            if words not in followed and words != list(instead_of[: len(words)]):
+                followed.append(words)
+                self.run(*words, site=site)
+                return True
+        return False
+
+    def _remedy(self, message, site, followed, words):
+        site = site or self.shop.live
+        if self.shop.clients:
+            self.shop.stop_clients()
+            return True
+        if self.follow(message, site, followed, words):
+            return True
+        if taken := re.search(
+            r"never overwrites a topic, and the cluster has (.+?)(?: and \d+ more|\. |$)", message
+        ):
+            self.shop.stop_registry()
+            self.run("topic", "delete", *taken[1].split(", "), site=site)
+            return True
+        if re.search(r"[Ll]ower .*replication factor", message) and "replicas" not in followed:
+            followed.append("replicas")
+            self.replicate(lambda replicas: min(replicas, len(site.brokers) - 1))
+            return True
+        return False
+
+    def help(self, noun, verb):
+        """Return a command's help, which is empty if the checkout lacks the command."""
+        if (noun, verb) not in _HELP:
+            program = self.shop.programs.start("help", STREAMCTL, [noun, verb, "--help"])
+            _HELP[noun, verb] = program.out if program.wait(PATIENCE_S) == 0 else ""
+        return _HELP[noun, verb]
+
+    def _confirmed(self, words):
+        words = [str(each) for each in words]
+        return [*words, "--yes"] if "--yes" not in words and "-y, --yes" in self.help(*words[:2]) else words
+
+    def replicate(self, wanted):
+        """Give each topic the replication factor that `wanted` makes of its present one."""
+        with self.shop.live.connect() as admin:
+            for each in admin.list_topics():
+                if (replicas := wanted(each.replication_factor)) != each.replication_factor:
+                    admin.set_replication_factor(each.name, replicas).outcomes.values_or_raise()
+            wait_for(lambda: not admin.list_reassignments(), "the replicas to be copied", 0.3)
+
+    def is_empty(self, broker):
+        with self.shop.live.connect() as admin:
+            partitions = [each for topic in admin.describe_topics() for each in topic.partitions]
+        return not any(number_of(broker) in each.replicas for each in partitions)
+
+    def await_health(self, site=None):
+        """Wait until the cluster is healthy, and do what its problems advise."""
+        followed = []
+        for timeout_s in (5, 10, 15, PATIENCE_S):
+            answer = self.ask("cluster", "health", "--wait", "--timeout", timeout_s, site=site)
+            if answer.code == 0:
+                return
+            self.follow(answer.text, site, followed)
+        raise DrillError(f"the cluster does not become healthy: {answer.text}")
+
+    def catch_up(self):
+        """Run the applications to the end of their input, and do what their errors advise."""
+        self.shop.stop_clients()
+        names, followed = list(APPLICATIONS), []
+        while names:
+            started = {name: self.shop.start_application(name, once=True) for name in names}
+            for name, program in started.items():
+                if program.wait(PATIENCE_S) is None:
+                    raise DrillError(f"{name} does not catch up: {program.err[-1_000:]}")
+            names = [name for name, program in started.items() if program.wait()]
+            for name in names:
+                error = started[name].err[-1_500:]
+                self.log(f"{name} -> {started[name].wait()}", error)
+                if not self.follow(error, followed=followed):
+                    raise DrillError(f"{name} stops, and no advice helps: {error}")
+
+    def mirror(self, beginning):
+        """Return a command of the disaster runbook, changed as it prescribes if the west is live."""
+        words = self.manual.command(DISASTER, beginning)
+        if self.shop.live.name == "east":
+            return words
+        words = [{"east": "west", "west": "east"}.get(each, each) for each in words]
+        if "dr.toml" not in words:
+            return words
+        return [each for each in words if each != "--reverse"] + ["--reverse"] * ("--reverse" not in words)
+
+    def stop_link(self):
+        if self._link:
+            self._link.stop(signal.SIGINT)
+
+    def protect(self):
+        """Run the link until the standby has everything, by a status that is green."""
+        began_s, followed = time.perf_counter(), []
+        with self.shop.standby.connect() as admin:
+            while time.perf_counter() < began_s + PATIENCE_S:
+                if not (self._link and self._link.is_running):
+                    self._restart_link(followed)
+                since_s = time.perf_counter()
+                self._link.wait(0.3)
+                if self._await_point(admin, since_s) or self._link.is_running:
+                    answer = self.ask(
+                        "mirror", "status", "dr", "--max-lag", PATIENCE_S, site=self.shop.standby
+                    )
+                    if answer.code == 0 and (answer.json["lag_s"] or 0) < time.perf_counter() - began_s:
+                        return
+                    self._mend_link(answer, followed)
+        raise DrillError(f"the link does not catch up: {answer.text or answer.json}")
+
+    def _restart_link(self, followed):
+        if self._link and self._link.wait() not in (0, 130):
+            self.log(f"the link -> {self._link.wait()}", self._link.err[-1_500:])
+            if not self.follow(self._link.err[-1_500:], self.shop.standby, followed):
+                raise DrillError(f"the link stops, and no advice helps: {self._link.err[-1_500:]}")
+        self._link = self.shop.programs.start("link", STREAMCTL, self.mirror("mirror run"))
+
+    def _await_point(self, admin, since_s):
+        """Wait a few seconds for a restore point from after `since_s`."""
+        for _ in range(20):
+            try:
+                lag_s = admin.describe_mirror("dr").lag_s
+            except StreamkeepError:
+                lag_s = None
+            if lag_s is not None and lag_s < time.perf_counter() - since_s:
+                return True
+            self._link.wait(0.25)
+        return False
+
+    def _mend_link(self, answer, followed):
+        topics = answer.json["topics"] if answer.json else []
+        if stale := [each["topic"] for each in topics if each["state"] in COPY_AGAIN]:
+            self.run("topic", "delete", *stale, site=self.shop.standby)
+        else:
+            self.follow(answer.text, self.shop.standby, followed)
+
+    def await_uploads(self, topics):
+        """Wait until the bucket has every record of these topics, and return their partitions' states."""
+        with self.shop.live.connect() as admin:
+            return wait_for(partial(_uploaded, admin, topics), "the uploads", 0.3)
+
+
+def _uploaded(admin, topics):
+    partitions = admin.describe_tier(topics).partitions
+    return all(each.uploaded_end_offset == each.high_watermark for each in partitions) and partitions

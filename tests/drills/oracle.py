@@ -1,0 +1,192 @@
+"""Compares what a cluster and the applications hold with the ledger. Each function yields differences."""
+
+import re
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from tests.drills.ledger import ANYTHING, Fate
+
+COMPACTED = "customers"
+
+
+class Record(NamedTuple):
+    id: int
+    topic: str
+    position: tuple[int, int]
+    key: bytes | None
+    value: bytes | None
+
+
+@dataclass
+class Results:
+    """What the applications have produced. `begun` and `stored` count by (APPLICATION, ID)."""
+
+    counts: dict
+    statements: dict
+    rows: Counter
+    dead_letters: Counter
+    begun: Counter
+    stored: Counter
+
+
+def is_rejected(order_id):
+    return order_id % 7 == 0
+
+
+def counted_keys(customer, day):
+    """A customer's count shows lost state, and a day's count leaves a repetition no loss to hide behind."""
+    return [f"customer {customer}", f"day {day}"]
+
+
+def name_of(entry):
+    """The name that a record of `customers` gives its customer."""
+    return None if entry.value is None else f"name {entry.id}"
+
+
+def records(ledger, found, now_ms, *, is_mirror=False):
+    """Every kept entry is there once, unchanged and at its offset, and nothing else is."""
+    times = Counter(each.id for each in found)
+    wrong = defaultdict(list)
+    for record in found:
+        if complaint := _complaint(ledger.entries.get(record.id), record, times[record.id], is_mirror):
+            wrong[record.topic, complaint].append(record.id)
+    latest = {each.customer: each.id for each in ledger.of(COMPACTED) if each.fate is Fate.KEPT}
+    for each in ledger.entries.values():
+        is_held = each.id in ledger.held and not is_mirror
+        has_expired = each.expires_ms is not None and each.expires_ms <= now_ms and not is_held
+        is_replaced = each.topic == COMPACTED and latest.get(each.customer) != each.id
+        if each.fate is Fate.KEPT and each.id not in times and not has_expired and not is_replaced:
+            wrong[each.topic, "are missing"].append(each.id)
+    for (topic, complaint), ids in wrong.items():
+        yield f"{topic}{' in the mirror' * is_mirror}: {_some(ledger, ids)} {complaint}"
+
+
+def _complaint(entry, record, times, is_mirror):
+    if entry is None or entry.fate is Fate.ABORTED:
+        return "were never committed"
+    # A mirror repeats a deletion a little later.
+    if entry.fate is Fate.LOST and not (is_mirror and entry.lingers):
+        return "had been lost or deleted, and are back"
+    if times > 1:
+        return "are there more than once"
+    if (entry.topic, entry.key, entry.value) != (record.topic, record.key, record.value):
+        return "have changed"
+    if entry.position not in (None, record.position):
+        return "are at other offsets"
+    return None
+
+
+def transactions(ledger):
+    """A return to an earlier moment keeps each transaction whole, or drops it whole."""
+    fates = defaultdict(set)
+    for each in ledger.entries.values():
+        if each.transaction is not None and not each.lingers:
+            fates[each.transaction].add(each.fate)
+    for number, found in fates.items():
+        if {Fate.KEPT, Fate.LOST} <= found:
+            yield f"transaction {number} is there in part"
+
+
+def saved(ledger, lost_ids, found_ids):
+    """A failback saves what the failover lost."""
+    if missing := sorted(set(lost_ids) - set(found_ids)):
+        yield f"the failback has not saved {_some(ledger, missing)}"
+
+
+def counts(ledger, results):
+    least, most = Counter(), Counter()
+    for each in ledger.of("orders"):
+        keys = counted_keys(each.customer, each.day)
+        least.update(keys * (each.fate is Fate.KEPT))
+        most.update(keys * (each.fate is Fate.KEPT or each.lingers))
+    for key in sorted(most.keys() | results.counts.keys()):
+        if not least[key] <= (found := results.counts.get(key, 0)) <= most[key]:
+            expected = " to ".join(map(str, sorted({least[key], most[key]})))
+            yield f"the count of {key} is {found}, not {expected}"
+            return
+
+
+def statements(ledger, results):
+    """Each invoice is joined with its customer's current name."""
+    names = defaultdict(lambda: {None})
+    for each in ledger.of(COMPACTED):
+        if each.fate is Fate.KEPT:
+            names[each.customer] = {name_of(each)}
+        elif each.lingers:
+            names[each.customer].add(name_of(each))
+    wrong = defaultdict(list)
+    for each in ledger.of("invoices"):
+        if each.fate is not Fate.KEPT:
+            if each.id in results.statements and not each.lingers:
+                wrong["have a joined row, although they do not exist"].append(each.id)
+        elif each.id not in results.statements:
+            wrong["have no joined row"].append(each.id)
+        elif results.statements[each.id] not in names[each.customer]:
+            wrong["are joined with a wrong name"].append(each.id)
+    for complaint, ids in wrong.items():
+        yield f"invoices: {_some(ledger, ids)} {complaint}"
+
+
+def effects(ledger, results, billed_before_day):
+    """Each order is shipped, billed and written to the sink's table once, or as often as was allowed."""
+    wrong = defaultdict(list)
+    for order in ledger.of("orders"):
+        for name, application, found in (
+            ("the sink", "sink", results.rows[order.id]),
+            ("the queue", "shipping", results.begun["shipping", order.id]),
+            ("the group", "billing", results.begun["billing", order.id]),
+            ("the dead-letter topic", "shipping", results.dead_letters[order.id]),
+        ):
+            case = (application, order.id)
+            least = int(order.fate is Fate.KEPT and case not in ledger.skips)
+            # An application that was stopped between an effect and its commit repeats the effect.
+            most = 1 + ledger.repeats[case] + results.begun[case] - results.stored[case]
+            if application == "billing" and order.day >= billed_before_day:
+                least = 0
+            if name == "the dead-letter topic" and not is_rejected(order.id):
+                least = most = 0
+            if not least <= found <= most:
+                wrong[f"{name} has {'skipped' if found < least else 'repeated'}"].append(order.id)
+    for complaint, ids in wrong.items():
+        yield f"{complaint} {_some(ledger, ids)}"
+
+
+def facts(ledger, found, told, kinds):
+    """Facts of these kinds are unchanged, or one of the statements in `told` names what has changed.
+
+    Nothing excuses a schema id that has another meaning.
+    """
+    wrong = defaultdict(list)
+    for fact in sorted(ledger.facts.keys() | {each for each in found if each[0] == "acl"}, key=str):
+        expected, value = ledger.facts.get(fact), found.get(fact)
+        allowed = {expected, *ledger.alternatives.get(fact, ())}
+        if fact[0] == "setting" and value is None:  # Its topic is missing, which is a difference of its own.
+            continue
+        if fact[0] in kinds and not allowed & {value, ANYTHING} and not _is_told(fact, told):
+            wrong[fact[0], fact[2:]].append(f"{' '.join(map(str, fact))} is {value}, not {expected}")
+    for first, *others in wrong.values():
+        yield first + f", and {len(others)} more like it" * bool(others)
+
+
+def _is_told(fact, told):
+    match fact:
+        case ("setting", topic, name):
+            words = {topic, name}
+        case ("partitions", topic):
+            words = {topic, "partitions"}
+        case ("acl", rule):
+            words = {rule.principal, rule.name or "cluster"}
+        case _:
+            return False
+    return any(all(_names(statement, word) for word in words) for statement in told)
+
+
+def _names(statement, word):
+    return re.search(rf"(?<![\w.]){re.escape(word)}(?!\w|\.\w)", statement)
+
+
+def _some(ledger, ids):
+    first = ledger.entries.get(ids[0])
+    where = f" of day {first.day}, at {first.position}" if first else ""
+    return f"{len(set(ids))} records (first: {ids[0]}{where})"

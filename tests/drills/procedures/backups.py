@@ -1,0 +1,58 @@
+"""The procedures of the backup guide."""
+
+import shutil
+
+from tests.drills.manual import BACKUP
+from tests.drills.procedures.mirrors import forget_the_link
+from tests.drills.programs import now_ms, wait_for
+
+
+def restore_a_lost_cluster(drill):
+    shop, operator = drill.shop, drill.operator
+    vault = shop.home / "vault"
+    shutil.rmtree(vault, ignore_errors=True)
+    vault.mkdir()
+    urls = {"file://$PWD/bucket": _backups_of(drill), "file://$PWD/vault": vault.as_uri()}
+    mark = _back_up(drill)
+    drill.carry_on()
+    operator.perform(*drill.manual.command(BACKUP, "backup copy", urls))
+    shop.live.lose()
+    shop.stop_registry()
+    drill.roll_back(mark)
+    forget_the_link(drill, "--delete-topics")
+    drill.found_cluster(shop.live)
+    drill.leave_clients()
+    _restore(drill, drill.manual.command(BACKUP, "backup restore file://$PWD/vault", urls))
+
+
+def undo_a_deletion(drill):
+    topic = drill.rng.choice(("orders", "orders", "invoices", "customers"))
+    mark = _back_up(drill)
+    drill.ledger.held = set()
+    drill.carry_on()
+    drill.operator.run(*drill.manual.command(BACKUP, "topic delete", {"orders": topic}))
+    drill.roll_back(mark, topic)
+    _restore(drill, ["backup", "restore", _backups_of(drill), "--topic", topic])
+
+
+def _backups_of(drill):
+    return drill.shop.live.bucket.as_uri()
+
+
+def _back_up(drill):
+    """The applications have a day's work left at the backup."""
+    drill.trade()
+    mark = drill.mark()
+    drill.leave_clients()
+    drill.operator.perform(*drill.manual.command(BACKUP, "backup create"))
+    drill.ledger.hold(mark, now_ms())
+    drill.operator.run(
+        *drill.manual.command(BACKUP, "backup verify", {"file://$PWD/bucket": _backups_of(drill)})
+    )
+    return mark
+
+
+def _restore(drill, words):
+    expiry_ms = max((drill.ledger.entries[each].expires_ms for each in drill.ledger.held), default=0)
+    wait_for(lambda: now_ms() > expiry_ms, "the backup's receipts to expire")
+    drill.operator.perform(*words)

@@ -1,0 +1,81 @@
+"""The procedures of the disaster runbook."""
+
+import signal
+
+from tests.drills import oracle
+from tests.drills.ledger import Fate
+from tests.drills.mistakes import read_in_the_standby
+
+
+def switch_over(drill):
+    drill.carry_on()
+    drill.trade()
+    drill.operator.protect()
+    if "wrong-cluster" in drill.mistakes:
+        read_in_the_standby(drill)
+    report = drill.operator.perform(*drill.operator.mirror("mirror switchover"))
+    _excuse_reported(drill, report)
+    _move_clients(drill)
+
+
+def fail_over(drill):
+    """The old cluster never returns, and an empty one becomes the standby."""
+    _lose_the_live_cluster(drill)
+    drill.shop.standby.lose()
+    drill.operator.run("mirror", "delete", "dr")
+    drill.found_cluster(drill.shop.standby)
+
+
+def fail_back(drill):
+    shop = drill.shop
+    words = drill.operator.mirror("mirror failback")
+    _lose_the_live_cluster(drill)
+    uncopied = {each.id for each in drill.ledger.of("orders") if each.fate is Fate.DOUBTFUL}
+    shop.standby.start()
+    drill.operator.await_health(shop.standby)
+    drill.operator.perform(*words)
+    found = shop.records(shop.live, ["orders"]) + shop.records(shop.standby, ["orders.diverged"])
+    drill.require(oracle.saved(drill.ledger, uncopied, [each.id for each in found]))
+
+
+def undo_a_failover(drill):
+    operator = drill.operator
+    operator.run(*operator.mirror("mirror failover"))
+    drill.carry_on()
+    operator.perform(*operator.mirror("mirror failback --keep-source"))
+
+
+def forget_the_link(drill, *options):
+    drill.operator.stop_link()
+    drill.operator.run("mirror", "delete", "dr", *options, site=drill.shop.standby)
+
+
+def _lose_the_live_cluster(drill):
+    """The link fails first, so the standby lacks a day."""
+    operator = drill.operator
+    drill.trade()
+    mark = drill.mark()
+    operator.protect()
+    operator.stop_link()
+    drill.carry_on()
+    drill.shop.live.kill()
+    drill.shop.stop_clients(signal.SIGKILL)
+    drill.roll_back(mark)
+    operator.perform(*operator.mirror("mirror failover"))
+    _move_clients(drill)
+
+
+def _move_clients(drill):
+    shop = drill.shop
+    shop.stop_clients()
+    shop.stop_registry()
+    drill.operator.stop_link()
+    shop.live, shop.standby = shop.standby, shop.live
+
+
+def _excuse_reported(drill, report):
+    for each in report.details:
+        if each["group"] and each["topic"] == "orders" and each["start_offset"] is not None:
+            drill.ledger.excuse(
+                each["group"], each["partition"], range(each["start_offset"], each["end_offset"])
+            )

@@ -1,0 +1,206 @@
+"""The shop: two clusters, its registry and its applications, and what can be read from them."""
+
+import json
+import signal
+import sqlite3
+from collections import Counter
+from contextlib import closing
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+from streamkeep import StreamkeepError
+from streamkeep.blocking import Consumer
+from tests.drills.ledger import Ledger
+from tests.drills.oracle import Record, Results
+from tests.drills.programs import PATIENCE_S, STREAMCTL, DrillError, Programs
+from tests.drills.sites import Site, tls_files
+from tests.drills.till import RECEIPT_RETENTION_MS, Till
+from tests.support.ports import reserve_address
+
+TIERED = {"tier": "on", "tier_upload_ms": "1s", "local_retention_ms": "1ms", "retention_ms": "-1"}
+TOPICS = {
+    "orders": TIERED,
+    "invoices": TIERED | {"local_retention_ms": "1h"},
+    "visits": TIERED,
+    "customers": {"tier": "on", "tier_upload_ms": "1s", "cleanup_policy": "compact"},
+    "receipts": TIERED | {"retention_ms": RECEIPT_RETENTION_MS, "segment_bytes": "4KiB"},
+}
+"""`visits` and `receipts` have no consumers."""
+ACCESS = (
+    "User:registry --role registry",
+    "User:shop --role connect",
+    "User:shop --role writer --transactional-id till " + " ".join(f"--topic {each}" for each in TOPICS),
+    "User:shop --role reader --topic orders --topic invoices --topic customers --group billing",
+    "User:shop --role worker --topic shipping.dead --group shipping",
+    "User:shop --operation create,write --topic counts --topic statements",
+    "User:shop --operation all --group tally",
+    "User:shop --operation all --prefix --topic tally. --transactional-id tally-",
+)
+APPLICATIONS = {
+    "tally": (STREAMCTL, ["streams", "run", "tests.drills.tally:app"], ["--until", "end"]),
+    "sink": (STREAMCTL, ["connect", "run", "sink.toml"], ["--once"]),
+    "shipping": ("tests.drills.workers:ship", [], ["--once"]),
+    "billing": ("tests.drills.workers:bill", [], ["--once"]),
+}
+"""Each one's entry and arguments, and those that make it exit when it has caught up."""
+SINK = """name = "rows"
+connector = "sql"
+topics = ["orders"]
+
+[config]
+schema_registry = "{registry}"
+url = "sqlite:///rows.db"
+table = "orders"
+mode = "insert"
+ignore_unknown_fields = true
+"""
+FOLLOWS_THE_BROKERS = "min_insync_replicas"
+"""Its default depends on the number of brokers that the cluster has when it creates a topic."""
+
+
+class Shop:
+    """`live` is the cluster that the clients use, and `standby` the other end of the link."""
+
+    def __init__(self, home, rng, brokers, coordinator_flags):
+        self.home = home
+        self.programs = Programs(home)
+        self.live = Site("east", home, self.programs, brokers, coordinator_flags)
+        self.standby = Site("west", home, self.programs, 1, {})
+        self.spare = Site("spare", home, self.programs, brokers, coordinator_flags)
+        self.ledger = Ledger()
+        self._registry_address = reserve_address()
+        self._registry_url = f"http://{self._registry_address}"
+        self.till = Till(home, self.ledger, self._registry_url, rng)
+        self.clients = {}
+        """The applications that run until they are stopped, if any."""
+        self._registry = None
+        (home / "effects").touch()
+        (home / "sink.toml").write_text(SINK.format(registry=self._registry_url))
+        with closing(sqlite3.connect(home / "rows.db")) as database:
+            database.execute("create table orders (id integer, customer integer, day integer)")
+
+    def variables(self, user, site=None):
+        site = site or self.live
+        return {
+            **{f"STREAMKEEP_{key.upper()}": path for key, path in tls_files(self.home, user).items()},
+            "STREAMKEEP_BOOTSTRAP": site.bootstrap,
+            "KAFKA_BOOTSTRAP": site.kafka_bootstrap,
+            "REGISTRY": self._registry_url,
+        }
+
+    def start_registry(self):
+        if not (self._registry and self._registry.is_running):
+            words = ["registry", "run", "--listen", self._registry_address]
+            self._registry = self.programs.start("registry", STREAMCTL, words, self.variables("registry"))
+        return self._registry
+
+    def stop_registry(self):
+        if self._registry:
+            self._registry.stop()
+
+    def start_application(self, name, *, once, site=None, **variables):
+        entry, words, to_the_end = APPLICATIONS[name]
+        variables = {"EFFECTS": "effects", "BILL_BEFORE_DAY": str(self.till.day), **variables}
+        return self.programs.start(
+            name, entry, words + to_the_end * once, self.variables("shop", site) | variables
+        )
+
+    def run_clients(self):
+        """Start the applications that do not run, as a service manager would."""
+        self.start_registry()
+        for name in APPLICATIONS:
+            if name not in self.clients or not self.clients[name].is_running:
+                self.clients[name] = self.start_application(name, once=False)
+
+    def stop_clients(self, number=signal.SIGTERM):
+        while self.clients:
+            self.clients.popitem()[1].stop(number)
+
+    def handled(self, event):
+        """Count the orders whose handling was "begun" or "stored", by (APPLICATION, ID)."""
+        lines = (each.split() for each in (self.home / "effects").read_text().splitlines())
+        return Counter((name, int(order_id)) for kind, name, order_id in lines if kind == event)
+
+    def read(self, site, topics):
+        """Return the committed records of those of the topics that exist."""
+        try:
+            with site.connect() as admin:
+                counts = {each.name: each.partitions for each in admin.list_topics()}
+            partitions = [(name, number) for name in topics for number in range(counts.get(name, 0))]
+            # Retention may delete a receipt while it is read.
+            options = {"reset": "earliest", "idle_timeout_ms": PATIENCE_S * 1_000}
+            with site.connect(Consumer, **options) as consumer:
+                consumer.assign(partitions, start="earliest")
+                return list(consumer.records(until=consumer.end_offsets(partitions))) if partitions else []
+        except (StreamkeepError, TimeoutError) as error:
+            raise DrillError(f"the {site.name} cannot be read: {error}") from None
+
+    def records(self, site, topics=tuple(TOPICS)):
+        return [
+            Record(_entry_id(each), each.topic, (each.partition, each.offset), each.key, each.value)
+            for each in self.read(site, topics)
+        ]
+
+    def results(self):
+        tables = {"counts": {}, "statements": {}, "shipping.dead": Counter()}
+        for each in self.read(self.live, tables):
+            if each.topic == "shipping.dead":
+                tables[each.topic][_entry_id(each)] += 1
+            else:
+                tables[each.topic][each.key] = each.value and json.loads(each.value)
+        with closing(sqlite3.connect(self.home / "rows.db")) as database:
+            rows = Counter(each for (each,) in database.execute("select id from orders"))
+        return Results(
+            {key.decode(): value for key, value in tables["counts"].items() if value},
+            {row["invoice"]: row["name"] for row in tables["statements"].values() if row},
+            rows,
+            tables["shipping.dead"],
+            self.handled("begun"),
+            self.handled("stored"),
+        )
+
+    def configuration(self):
+        """Return the ledger's facts about the live cluster's topics and ACLs."""
+        with self.live.connect() as admin:
+            facts = {("acl", each): "granted" for each in admin.list_acls()}
+            topics = [each for each in admin.list_topics() if _belongs_to_the_shop(each.name)]
+            settings = admin.describe_settings_of_topics(each.name for each in topics).values_or_raise()
+        for topic in topics:
+            facts["partitions", topic.name] = topic.partitions
+            for name, each in settings[topic.name].items():
+                if name != FOLLOWS_THE_BROKERS:
+                    facts["setting", topic.name, name] = each.value
+        return facts
+
+    def schemas(self):
+        """Return the registry's answer for each of the ledger's schema ids."""
+        facts = {}
+        for fact, text in self.ledger.facts.items():
+            if fact[0] == "schema" and (found := self._schema(fact[1])):
+                facts[fact] = text if _bare(found) == _bare(text) else found
+        return facts
+
+    def _schema(self, schema_id):
+        try:
+            with urlopen(f"{self._registry_url}/schemas/ids/{schema_id}", timeout=PATIENCE_S) as answer:
+                return json.load(answer)["schema"]
+        except HTTPError as error:
+            with error:
+                if error.code != 404:
+                    raise DrillError(f"the registry answers {error.code}: {error.read()}") from None
+        return None
+
+
+def _bare(schema):
+    """A registry may write {"type": "long"} as "long"."""
+    parsed = json.loads(schema)
+    return parsed["type"] if isinstance(parsed, dict) and len(parsed) == 1 else parsed
+
+
+def _entry_id(record):
+    return int(dict(record.headers).get("entry", 0))
+
+
+def _belongs_to_the_shop(topic):
+    is_the_clusters = topic.startswith(("__consumer_offsets", "__transaction_state", "__mirror."))
+    return not is_the_clusters and not topic.endswith(".diverged")

@@ -1,0 +1,163 @@
+"""The oracle allows what an accident explains, and nothing else."""
+
+from collections import Counter
+
+import pytest
+
+from streamkeep import Acl
+from tests.drills import oracle
+from tests.drills.ledger import Entry, Fate, Ledger
+from tests.drills.oracle import Record, Results
+
+NOTHING = Counter()
+
+
+def write(ledger, topic, day=1, customer=0, **fields):
+    number = len(ledger.entries) + 1
+    ledger.entries[number] = Entry(number, day, topic, customer, b"key", b"value", (0, number), **fields)
+    return Record(number, topic, (0, number), b"key", b"value")
+
+
+def look(ledger, *found, now_ms=0):
+    ledger.decide(found)
+    return "; ".join([*oracle.records(ledger, found, now_ms), *oracle.transactions(ledger)])
+
+
+def results(**fields):
+    empty = {name: Counter() for name in ("counts", "statements", "rows", "dead_letters", "begun", "stored")}
+    return Results(**empty | fields)
+
+
+def test_an_acknowledged_record_must_be_there_once_and_unchanged():
+    record = write(ledger := Ledger(), "orders")
+    assert look(ledger, record) == ""
+    assert "are missing" in look(ledger)
+    assert "more than once" in look(ledger, record, record)
+    assert "have changed" in look(ledger, record._replace(value=b"other"))
+    assert "other offsets" in look(ledger, record._replace(position=(0, 9)))
+    assert "never committed" in look(ledger, record, write(ledger, "orders", fate=Fate.ABORTED))
+
+
+def test_a_rollback_may_lose_only_what_came_after_its_mark_and_that_stays_lost():
+    old = write(ledger := Ledger(), "orders")
+    mark = ledger.mark(NOTHING)
+    kept, lost = write(ledger, "orders"), write(ledger, "orders")
+    ledger.roll_back(mark, NOTHING)
+    assert look(ledger, old, kept) == ""
+    assert "are missing" in look(ledger, kept)
+    assert "are missing" in look(ledger, old)
+    assert "are back" in look(ledger, old, kept, lost)
+
+
+def test_a_rollback_undoes_a_deletion():
+    write(ledger := Ledger(), "visits")
+    mark = ledger.mark(NOTHING)
+    ledger.delete("visits")
+    assert look(ledger) == ""
+    ledger.roll_back(mark, NOTHING)
+    assert "are missing" in look(ledger)
+
+
+def test_a_rollback_keeps_transactions_whole():
+    mark = (ledger := Ledger()).mark(NOTHING)
+    half, _ = write(ledger, "invoices", transaction=7), write(ledger, "customers", transaction=7)
+    ledger.roll_back(mark, NOTHING)
+    assert look(ledger, half) == "transaction 7 is there in part"
+
+
+def test_only_the_offsets_that_were_given_up_may_be_gone():
+    _, second = write(ledger := Ledger(), "orders"), write(ledger, "orders")
+    ledger.give_up("orders", 0, range(2))
+    assert look(ledger, second) == ""
+    assert "are missing" in look(ledger)
+
+
+def test_compaction_may_remove_all_but_the_latest_record_of_a_key():
+    old, new = write(ledger := Ledger(), "customers"), write(ledger, "customers")
+    assert look(ledger, new) == ""
+    assert "are missing" in look(ledger, old)
+
+
+def test_retention_may_delete_an_expired_record_unless_a_restore_has_brought_it_back():
+    write(ledger := Ledger(), "receipts", expires_ms=100)
+    assert "are missing" in look(ledger, now_ms=99)
+    assert look(ledger, now_ms=100) == ""
+    ledger.hold(ledger.mark(NOTHING), backup_ms=50)
+    assert "are missing" in look(ledger, now_ms=100)
+
+
+@pytest.mark.parametrize(
+    ("topic", "total", "first_day", "is_right"),
+    [
+        (None, 1, 1, True),
+        (None, 2, 1, False),
+        ("orders", 2, 1, True),
+        ("orders", 2, 2, False),
+        ("orders", 0, 1, False),
+    ],
+)
+def test_lost_orders_stay_counted_only_if_the_state_was_not_rolled_back(topic, total, first_day, is_right):
+    old = write(ledger := Ledger(), "orders")
+    mark = ledger.mark(NOTHING)
+    write(ledger, "orders", day=2)
+    ledger.roll_back(mark, NOTHING, topic)
+    assert look(ledger, old) == ""
+    found = results(counts={"customer 0": total, "day 1": first_day})
+    assert (not list(oracle.counts(ledger, found))) == is_right
+
+
+@pytest.mark.parametrize(
+    ("rows", "complaint"), [({3: "name 2"}, ""), ({3: "name 1"}, "wrong name"), ({}, "no joined row")]
+)
+def test_an_invoice_is_joined_with_the_latest_name(rows, complaint):
+    ledger = Ledger()
+    for topic in ("customers", "customers", "invoices"):
+        write(ledger, topic)
+    found = "".join(oracle.statements(ledger, results(statements=rows)))
+    assert complaint in found and bool(found) == bool(complaint)
+
+
+def test_only_work_after_the_mark_may_be_repeated_and_never_by_the_sink():
+    ledger = Ledger()
+    write(ledger, "orders"), write(ledger, "orders")
+    once = Counter((name, number) for name in ("shipping", "billing") for number in (1, 2))
+
+    def differences(again=(), rows=(1, 2)):
+        handled = once + Counter(again)
+        return "".join(oracle.effects(ledger, results(begun=handled, stored=handled, rows=Counter(rows)), 2))
+
+    ledger.roll_back(ledger.mark(Counter([("shipping", 1)])), once)
+    assert differences([("shipping", 2)]) == ""
+    assert "the queue has repeated" in differences([("shipping", 1)])
+    assert "the queue has repeated" in differences([("shipping", 2)] * 2)
+    assert "the sink has repeated" in differences(rows=(1, 2, 2))
+    assert "the sink has skipped" in differences(rows=(1,))
+
+
+@pytest.mark.parametrize(
+    ("told", "is_excused"),
+    [
+        ("orders gets tier=off", True),
+        ("some settings may differ", False),
+        ("orders gets retention_ms=-1", False),
+        ("orders.diverged gets tier=off", False),
+        ("orders gets another tier_upload_ms", False),
+    ],
+)
+def test_a_changed_setting_must_be_reported_with_its_name_and_topic(told, is_excused):
+    (ledger := Ledger()).facts["setting", "orders", "tier"] = "on"
+    found = {("setting", "orders", "tier"): "off"}
+    assert (not list(oracle.facts(ledger, found, [told], ["setting"]))) == is_excused
+
+
+def test_a_rule_that_appears_is_a_difference():
+    found = {("acl", Acl("User:thief", "read", "topic", "orders")): "granted"}
+    assert list(oracle.facts(Ledger(), found, [], ["acl"]))
+
+
+def test_a_rollback_may_lose_a_schema_but_never_gives_its_id_another_meaning():
+    mark = (ledger := Ledger()).mark(NOTHING)
+    ledger.facts["schema", 5] = "long"
+    ledger.roll_back(mark, NOTHING)
+    assert not list(oracle.facts(ledger, {}, [], ["schema"]))
+    assert list(oracle.facts(ledger, {("schema", 5): "string"}, ["schema 5 has changed"], ["schema"]))

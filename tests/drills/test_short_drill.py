@@ -1,0 +1,24 @@
+"""The one drill that CI runs."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.source import ROOT
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_the_shop_survives_a_short_walk(tmp_path):
+    walk = ["--steps", "rebalance+setting", "--seed", "1", "--brokers", "1"]
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.drills", *walk],
+        cwd=ROOT,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,132 @@
+"""The shop's producers. Each record is entered in the ledger before it is sent."""
+
+import json
+import logging
+from dataclasses import replace
+from functools import partial
+from itertools import count
+
+import confluent_kafka
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.serialization import SerializationContext
+
+from streamkeep import StreamkeepError
+from streamkeep.blocking import Producer
+from tests.drills.ledger import Entry, Fate
+from tests.drills.oracle import name_of
+from tests.drills.programs import PATIENCE_S, DrillError, now_ms
+from tests.drills.sites import kafka_options
+from tests.drills.workers import SCHEMAS
+
+CUSTOMERS = 4
+RECEIPT_RETENTION_MS = 86_400_000
+RECEIPT_LIFE_MS = 6_000
+"""How close to its retention a receipt is when it is written."""
+
+
+class Till:
+    def __init__(self, home, ledger, registry_url, rng):
+        self.day = 0
+        self._home, self._ledger, self._registry_url, self._rng = home, ledger, registry_url, rng
+        self._ids, self._versions = count(1), count(1)
+        self._serializers = {}
+
+    def register(self, subject, schema):
+        """Register a schema, and return its serializer."""
+        client = SchemaRegistryClient({"url": self._registry_url, "timeout": PATIENCE_S})
+        text = Schema(json.dumps(schema), "AVRO")
+        schema_id = client.register_schema(subject, text)
+        if self._ledger.facts.setdefault(("schema", schema_id), text.schema_str) != text.schema_str:
+            raise DrillError(f"the registry has given the id {schema_id} to a second schema")
+        self._ledger.alternatives.pop(("schema", schema_id), None)
+        return AvroSerializer(client, text)
+
+    def register_all(self):
+        self._serializers = {subject: self.register(subject, schema) for subject, schema in SCHEMAS.items()}
+
+    def evolve(self, *, use):
+        """Register a version of the orders' schema that no other step registers."""
+        schema = dict(SCHEMAS["orders-value"])
+        added = {"name": f"note{next(self._versions)}", "type": "string", "default": ""}
+        serializer = self.register("orders-value", schema | {"fields": [*schema["fields"], added]})
+        if use:
+            self._serializers["orders-value"] = serializer
+
+    def trade(self, site):
+        """Write one day's records."""
+        self.day += 1
+        try:
+            self._write_with_kafka(site)
+            options = {"transactional_id": "till", "delivery_timeout_ms": PATIENCE_S * 1_000}
+            with site.connect(Producer, "shop", **options) as producer:
+                for outcome in (Fate.KEPT, Fate.ABORTED, Fate.KEPT):
+                    self._transact(producer, outcome)
+        except (StreamkeepError, confluent_kafka.KafkaException) as error:
+            raise DrillError(f"a producer fails: {error}") from None
+
+    def _write_with_kafka(self, site):
+        options = {"enable.idempotence": True, "delivery.timeout.ms": PATIENCE_S * 1_000, "batch.size": 4_000}
+        options |= kafka_options(self._home, "shop", site.kafka_bootstrap)
+        errors = []
+        producer = confluent_kafka.Producer(options, logger=logging.getLogger("librdkafka"))
+        for topic, records in (("orders", 8), ("visits", 4), ("receipts", 3)):
+            partitions = len(producer.list_topics(topic, PATIENCE_S).topics[topic].partitions) or 1
+            for number in range(records):
+                entry = self._enter(topic)
+                written_ms = entry.expires_ms - RECEIPT_RETENTION_MS if entry.expires_ms else now_ms()
+                where = {"partition": number % partitions, "timestamp": written_ms}
+                note = partial(self._note_delivery, entry, errors)
+                producer.produce(
+                    topic, entry.value, entry.key, headers=_headers(entry), on_delivery=note, **where
+                )
+        producer.flush()
+        if errors:
+            raise confluent_kafka.KafkaException(errors[0])
+
+    def _note_delivery(self, entry, errors, error, message):
+        if error:
+            errors.append(error)
+        else:
+            self._ledger.change([entry], fate=Fate.KEPT, position=(message.partition(), message.offset()))
+
+    def _transact(self, producer, outcome):
+        number = next(self._ids)
+        entries = [self._enter(topic, number) for topic in ("customers", "invoices", "invoices", "customers")]
+        transaction = producer.begin_transaction()
+        deliveries = [
+            transaction.send(each.topic, each.value, key=each.key, headers=_headers(each)) for each in entries
+        ]
+        stored = [each.result() for each in deliveries]
+        if outcome is Fate.ABORTED:
+            transaction.abort()
+        else:
+            transaction.commit()
+        for entry, where in zip(entries, stored, strict=True):
+            self._ledger.change([entry], fate=outcome, position=(where.partition, where.offset))
+
+    def _enter(self, topic, transaction=None):
+        customer = self._rng.randrange(CUSTOMERS)
+        entry = Entry(next(self._ids), self.day, topic, customer, None, b"", None, transaction)
+        if topic == "receipts":  # Each fills most of a segment, which retention deletes whole.
+            entry = replace(entry, value=b"%3000d" % entry.id, expires_ms=now_ms() + RECEIPT_LIFE_MS)
+        elif topic == "visits":
+            entry = replace(entry, value=b"%d" % entry.id)
+        else:
+            key, value = {
+                "orders": (customer, {"id": entry.id, "customer": customer, "day": self.day}),
+                "invoices": (entry.id, {"id": entry.id, "customer": customer}),
+                "customers": (customer, {"name": name_of(entry)} if self._rng.randrange(6) else None),
+            }[topic]
+            entry = replace(
+                entry, key=self._encode(topic, "key", key), value=self._encode(topic, "value", value)
+            )
+        self._ledger.entries[entry.id] = replace(entry, fate=Fate.DOUBTFUL)
+        return entry
+
+    def _encode(self, topic, field, value):
+        return self._serializers[f"{topic}-{field}"](value, SerializationContext(topic, field))
+
+
+def _headers(entry):
+    return [("entry", b"%d" % entry.id), ("day", b"%d" % entry.day)]
