@@ -232,6 +232,26 @@ class TopicInfo(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class KafkaConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ERROR_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
@@ -240,6 +260,7 @@ class TopicInfo(_message.Message):
     INTERNAL_FIELD_NUMBER: _builtins.int
     MIRROR_FIELD_NUMBER: _builtins.int
     IS_TIERED_FIELD_NUMBER: _builtins.int
+    KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -264,6 +285,10 @@ class TopicInfo(_message.Message):
     def mirror(self) -> _metadata_pb2.MirrorRecord:
         """Absent if the topic has never been mirrored or frozen. It is then writable, and its origin id is its topic id."""
 
+    @_builtins.property
+    def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Only in DescribeTopics: the configs as Kafka's clients gave them."""
+
     def __init__(
         self,
         *,
@@ -275,10 +300,11 @@ class TopicInfo(_message.Message):
         internal: _builtins.bool = ...,
         mirror: _metadata_pb2.MirrorRecord | None = ...,
         is_tiered: _builtins.bool = ...,
+        kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3146,6 +3172,7 @@ class MirrorChange(_message.Message):
     PROMOTIONS_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     REPLACES_ORIGIN_FIELD_NUMBER: _builtins.int
+    HELD_RETENTION_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     expected_version: _builtins.int
@@ -3188,6 +3215,10 @@ class MirrorChange(_message.Message):
         and not allowed otherwise.
         """
 
+    @_builtins.property
+    def held_retention(self) -> _metadata_pb2.HeldRetention:
+        """As in MirrorRecord. Each change replaces it. Ignored below feature level 15."""
+
     def __init__(
         self,
         *,
@@ -3203,10 +3234,11 @@ class MirrorChange(_message.Message):
         promotions: _abc.Iterable[_metadata_pb2.MirrorPromotion] | None = ...,
         generation: _builtins.int = ...,
         replaces_origin: _builtins.bool = ...,
+        held_retention: _metadata_pb2.HeldRetention | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "replaces_origin", b"replaces_origin", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "held_retention", b"held_retention", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "replaces_origin", b"replaces_origin", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1069,8 +1069,8 @@ Global___ProducerIdsRecord: _TypeAlias = ProducerIdsRecord  # noqa: Y015
 @_typing.final
 class QuorumRecord(_message.Message):
     """Replaces the quorum's membership. The new quorum differs from the previous one by at most one voter. The entry
-    that holds this record may otherwise hold only a no-op, the records that create the cluster, or the producer ids
-    that a forced recovery skips. From feature level 2 on.
+    that holds this record may otherwise hold only a no-op, the records that create the cluster, or what a forced
+    recovery changes: producer ids, the bucket's record and the feature level. From feature level 2 on.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1354,6 +1354,7 @@ class MirrorRecord(_message.Message):
     LAST_CUT_VERSION_FIELD_NUMBER: _builtins.int
     DEMOTION_EPOCHS_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    HELD_RETENTION_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     state: Global___TopicState.ValueType
@@ -1398,6 +1399,10 @@ class MirrorRecord(_message.Message):
         coordinator sets it, and clears it at the next promotion.
         """
 
+    @_builtins.property
+    def held_retention(self) -> Global___HeldRetention:
+        """The retention that a restore has suspended; absent = none. From feature level 15 on."""
+
     def __init__(
         self,
         *,
@@ -1415,14 +1420,41 @@ class MirrorRecord(_message.Message):
         last_cut_version: _builtins.int = ...,
         demotion_epochs: _abc.Iterable[_builtins.int] | None = ...,
         generation: _builtins.int = ...,
+        held_retention: Global___HeldRetention | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "demotion_epochs", b"demotion_epochs", "generation", b"generation", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "demotion_epochs", b"demotion_epochs", "generation", b"generation", "held_retention", b"held_retention", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MirrorRecord: _TypeAlias = MirrorRecord  # noqa: Y015
+
+@_typing.final
+class HeldRetention(_message.Message):
+    """The limits that a restored topic had in its backup. It has none until the operator applies them again."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RETENTION_MS_FIELD_NUMBER: _builtins.int
+    RETENTION_BYTES_FIELD_NUMBER: _builtins.int
+    retention_ms: _builtins.int
+    """The setting retention_ms."""
+    retention_bytes: _builtins.int
+    """The setting retention_bytes."""
+    def __init__(
+        self,
+        *,
+        retention_ms: _builtins.int = ...,
+        retention_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["retention_bytes", b"retention_bytes", "retention_ms", b"retention_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HeldRetention: _TypeAlias = HeldRetention  # noqa: Y015
 
 @_typing.final
 class MirrorCut(_message.Message):
