@@ -60,6 +60,16 @@ class Operator:
     def told(self):
         return [statement for answer in self.answers for statement in answer.statements]
 
+    def reported_offsets(self, topic, partition, group=None):
+        """Return the ranges of offsets that the step's commands have reported as lost or repeated."""
+        return [
+            range(each["start_offset"], each["end_offset"])
+            for answer in self.answers
+            for each in answer.details
+            if (each["topic"], each["partition"], each["group"]) == (topic, partition, group)
+            and each["start_offset"] is not None
+        ]
+
     def ask(self, *words, site=None, meanwhile=None, interrupt=False):
         """Run a command once, whatever comes of it. `meanwhile` is called repeatedly while it runs."""
         words = [str(each) for each in words]

@@ -1,9 +1,10 @@
 """The procedures of the guide to tiered storage."""
 
 import shutil
+from contextlib import suppress
 
-from tests.drills.manual import TIERING
-from tests.drills.shop import TOPICS
+from tests.drills.manual import BACKUP, TIERING
+from tests.drills.shop import TIERED, TOPICS
 
 
 def move(drill):
@@ -20,26 +21,52 @@ def move(drill):
 
 
 def lose_the_bucket(drill):
-    site = drill.shop.live
+    site, operator = drill.shop.live, drill.operator
     drill.carry_on()
-    drill.operator.await_uploads(list(TOPICS))
-    shutil.rmtree(site.bucket)
+    uploads = operator.await_uploads(list(TOPICS))
+    site.bucket.rename(site.bucket.with_name(f"lost-{drill.shop.till.day}"))
     site.bucket = site.bucket.with_name(f"bucket-{drill.shop.till.day}")
     site.bucket.mkdir()
-    _start_over(drill, "tier", "enable", site.bucket.as_uri())
+    operator.perform(
+        "tier", "enable", site.bucket.as_uri(), *["--lost"] * ("--lost" in operator.help("tier", "enable"))
+    )
+    _give_up_reported(drill, uploads)
+    _prove_the_bucket(drill)
 
 
 def lose_an_object(drill):
-    """The disks still have the records of `invoices`."""
+    """The disks still have the records of `invoices`, but not those of `orders`."""
+    topic, operator = drill.rng.choice(("invoices", "orders")), drill.operator
     drill.carry_on()
-    drill.operator.await_uploads(["invoices"])
-    max(drill.shop.live.bucket.glob("*/invoices-*/*/*.log"), key=lambda each: each.stat().st_mtime).unlink()
-    _start_over(drill, "backup", "create")
+    uploads = operator.await_uploads([topic])
+    lost = max(drill.shop.live.bucket.rglob(f"{topic}-*/*/*.log"), key=lambda each: each.stat().st_mtime)
+    lost.unlink()
+    if operator.help("tier", "repair"):
+        operator.perform("tier", "repair")
+    _give_up_reported(drill, [each for each in uploads if each.partition == int(lost.parent.name)])
+    _prove_the_bucket(drill)
 
 
-def _start_over(drill, *words):
-    drill.operator.perform(*words)
+def _give_up_reported(drill, uploads):
+    """A loss must be reported, and is possible only where the disks do not keep what has been uploaded."""
+    for partition in uploads:
+        if TOPICS[partition.topic].get("local_retention_ms") == TIERED["local_retention_ms"]:
+            for offsets in drill.operator.reported_offsets(partition.topic, partition.partition):
+                uploaded = range(offsets.start, min(offsets.stop, partition.uploaded_end_offset))
+                drill.ledger.give_up(partition.topic, partition.partition, uploaded)
+
+
+def _prove_the_bucket(drill):
+    drill.operator.await_health()
+    drill.operator.run(*drill.manual.command(BACKUP, "backup create"))
+    drill.operator.run(*drill.manual.command(TIERING, "tier verify --deep"))
 
 
 def _copy_objects(source, destination):
-    shutil.copytree(source, destination, dirs_exist_ok=True)
+    """Brokers rename and delete files meanwhile."""
+    for path in source.rglob("*"):
+        copy = destination / path.relative_to(source)
+        if path.is_file() and not copy.exists():
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            with suppress(FileNotFoundError):
+                shutil.copy2(path, copy)

@@ -130,7 +130,10 @@ def _restore_orphans(drill, topic, partition):
         lambda: sorted(site.folder.glob(f"*/{topic}-{partition}.*.orphaned")), "an orphaned log"
     )
     drill.operator.run("topic", "add-partitions", topic, partition + 1)
-    drill.operator.run("log", "restore", orphans[0], topic)
+    drill.operator.await_health()
+    with site.connect() as admin:
+        kept = admin.list_offsets({(topic, partition): "latest"}).values_or_raise()[topic, partition].offset
+    drill.operator.run("log", "restore", orphans[0], topic, "--from-offset", kept)
     drill.ledger.change(
         [each for each in drill.ledger.of(topic) if each.position[0] == partition], position=None
     )

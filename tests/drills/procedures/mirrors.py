@@ -13,8 +13,11 @@ def switch_over(drill):
     drill.operator.protect()
     if "wrong-cluster" in drill.mistakes:
         read_in_the_standby(drill)
-    report = drill.operator.perform(*drill.operator.mirror("mirror switchover"))
-    _excuse_reported(drill, report)
+    drill.operator.perform(*drill.operator.mirror("mirror switchover"))
+    if "wrong-cluster" in drill.mistakes:
+        for partition in range(drill.ledger.facts["partitions", "orders"]):
+            for offsets in drill.operator.reported_offsets("orders", partition, "billing"):
+                drill.ledger.excuse("billing", partition, offsets)
     _move_clients(drill)
 
 
@@ -71,11 +74,3 @@ def _move_clients(drill):
     shop.stop_registry()
     drill.operator.stop_link()
     shop.live, shop.standby = shop.standby, shop.live
-
-
-def _excuse_reported(drill, report):
-    for each in report.details:
-        if each["group"] and each["topic"] == "orders" and each["start_offset"] is not None:
-            drill.ledger.excuse(
-                each["group"], each["partition"], range(each["start_offset"], each["end_offset"])
-            )
