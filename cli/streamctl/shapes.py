@@ -347,6 +347,7 @@ _LINK_TOPIC: Shape = {
 _REGION_CHANGE: Shape = {
     "name": "text",
     "dry_run": "flag",
+    "details": [_FINDING],
     **{key: ["text"] for key in ("topics", "unchanged_topics", "groups", "active_groups", "warnings")},
     "partitions": [
         {
@@ -383,6 +384,7 @@ _MIRROR_SHAPES: Mapping[str, Shape] = {
         "name": "text",
         "findings": ["text"],
         "warnings": ["text"],
+        "details": [_FINDING],
         "compared_partitions": "number",
         **dict.fromkeys(("lag_ms", "failover_ms", "failback_ms", "switchover_pause_ms"), "number?"),
     },
@@ -391,6 +393,7 @@ _MIRROR_SHAPES: Mapping[str, Shape] = {
         **_LINK,
         "reported_s": "number?",
         "topics": [_LINK_TOPIC],
+        "details": [_FINDING],
         "errors": ["text"],
         "active_groups": ["text"],
     },

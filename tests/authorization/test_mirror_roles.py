@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import aclosing
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -10,13 +11,13 @@ from streamctl.commands.acl.roles import concerns_registry, role_acls
 from streamkeep import Producer
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.errors import AuthorizationFailedError
+from streamkeep.mirror import MirrorOperationError
 from streamkeep.mirror.appending import MirrorAppends
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import Endpoint, LinkConfig
 from streamkeep.mirror.link import Link
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
-from streamkeep.mirror.operations.steps import StoredPoints
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.tasks import cancel_and_wait
@@ -147,11 +148,11 @@ async def switch_without_the_registry(east, side, left):
 
         async def switch():
             await offset_reaches(west, 2)
-            async with StoredPoints(west.client_of("link"), "link") as stored:
-                await stored.read()
-                assert not stored.state.status.errors
-                assert [each.topic for each in stored.state.status.topics] == ["shop.orders"]
-            report = await switchover(CONFIG, east.client_of("link"), west.client_of("link"))
-            assert report.topics == ["shop.orders"] and "does not copy __schemas" in str(report.warnings)
+            clients = east.client_of("link"), west.client_of("link")
+            with pytest.raises(MirrorOperationError, match="does not copy __schemas"):
+                await switchover(CONFIG, *clients)
+            assert (await west.admin.describe_mirror("link")).state == "degraded"
+            report = await switchover(replace(CONFIG, exclude_topics=("__schemas",)), *clients)
+            assert report.topics == ["shop.orders"]
 
         await copy_while(CONFIG, east, west, switch)

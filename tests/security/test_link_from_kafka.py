@@ -161,10 +161,12 @@ async def test_a_topic_that_cannot_be_read_is_named_and_holds_up_only_the_switch
 
         async with running(config):
             await eventually(has_copied_the_other)
-            with pytest.raises(MirrorOperationError, match="cannot be read: private"):
+            with pytest.raises(MirrorOperationError, match="has not copied private"):
                 await admin.switchover(config)
             report = await admin.drill(config)
-        assert report.findings == ["topic private cannot be read: Kafka's ACLs do not let the link read it"]
+        assert report.findings == [
+            "the link has not copied private (missing: Kafka's ACLs do not let the link read it)"
+        ]
         assert "Describe on the cluster" in " ".join(report.warnings)
 
 

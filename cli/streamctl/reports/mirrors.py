@@ -6,7 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from streamctl.reports.table import Alarming, Cell, Table
+from streamkeep.mirror import codes
 from streamkeep.mirror.status import MirrorStatus, MirrorTopicStatus
+from streamkeep_common.findings import merged
 
 _CALM_STATES = ("running", "copying", "promoted", "creating")
 
@@ -46,6 +48,7 @@ def status_fields(link: MirrorStatus) -> dict[str, Any]:
         "topics": [_topic_fields(each) for each in link.topics],
         "errors": list(link.errors),
         "active_groups": list(link.active_groups),
+        "details": [each.to_json() for each in link.details],
     }
 
 
@@ -71,20 +74,24 @@ def status_tables(link: MirrorStatus) -> list[Table]:
 
 def findings(link: MirrorStatus) -> list[str]:
     """Return messages for a mirror link's errors and any records, settings or offsets it did not copy."""
-    found = list(link.errors)
+    compared = {
+        text: f"{text} [{kind.code}]"
+        for kind, text in merged(link.details)
+        if kind is not codes.TOPIC_PROMOTED
+    }
+    found = [*(each for each in link.errors if each not in compared), *compared.values()]
     for topic in link.topics:
         name = topic.topic
-        if topic.detail and topic.state != "stopped":
+        if topic.detail and not any(topic.detail in each for each in compared):
             found.append(f"{name}: {topic.detail}")
         found += [f"{name}-{number}: {error}" for number, error in topic.stopped.items()]
         if topic.holes:
             found.append(f"{name}: the source deleted {topic.lost_offsets:,} offsets before they were copied")
-        if topic.skipped_offsets:
-            found.append(f"{name}: {topic.skipped_offsets:,} offsets were left out by `start` or by a skip")
-        if topic.unmapped_settings:
-            found.append(f"{name}: settings not copied: {', '.join(topic.unmapped_settings)}")
+    named = {each.group for each in link.details}
     return found + [
-        f"group {each} has members here, so its offsets are not copied" for each in link.active_groups
+        f"group {each} has members here, so its offsets are not copied"
+        for each in link.active_groups
+        if each not in named
     ]
 
 

@@ -1,16 +1,24 @@
-"""Fetches and caches the descriptions of a cluster's topics for a mirror link."""
+"""Asks a Streamkeep cluster about its topics, offsets and groups, for a mirror link."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import NamedTuple
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from functools import partial
+from typing import NamedTuple, TypeVar
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.coordinators import Target
-from streamkeep_common.errors import UnknownTopicError, from_proto
+from streamkeep.offsets import Isolation, OffsetQuestion
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnknownTopicError, from_proto
 from streamkeep_common.methods import GET_METADATA
+from streamkeep_common.retry import RetryPolicy, call_with_retries, is_retriable
+from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, TopicInfo, TopicListing
+
+T = TypeVar("T")
 
 MAX_AGE_S = 3.0
 """The longest time for which topic descriptions are cached. They are fetched again even if the metadata seems
@@ -58,7 +66,7 @@ class Catalog:
 
 async def describe_topics(client: Client, selects: Callable[[TopicListing], bool]) -> dict[str, TopicInfo]:
     """Describe the non-internal topics for which `selects` is true, sorted by name."""
-    admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+    admin = admin_of(client)
     names = [each.name for each in await admin.list_topics() if not each.internal and selects(each)]
     topics = {}
     for topic in await admin.describe_topics(names) if names else ():
@@ -72,3 +80,67 @@ async def describe_topics(client: Client, selects: Callable[[TopicListing], bool
 async def topics_of_link(client: Client, link: str) -> dict[str, TopicInfo]:
     """Describe the topics that are, or were last, mirrored by the mirror link named `link`."""
     return await describe_topics(client, lambda each: each.link == link)
+
+
+def admin_of(client: Client) -> Admin:
+    """Return an admin that shares the client's connections and request timeout."""
+    return Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+
+
+async def offsets_of(
+    client: Client,
+    partitions: Iterable[TopicPartition],
+    question: OffsetQuestion,
+    isolation: Isolation = "read_uncommitted",
+) -> dict[TopicPartition, int]:
+    """Look up one kind of offset, such as "earliest" or "latest", in each partition. If any lookup fails,
+    raise the first error.
+    """
+    found = await admin_of(client).list_offsets(dict.fromkeys(partitions, question), isolation=isolation)
+    return {each: answer.offset for each, answer in found.values_or_raise().items()}
+
+
+async def groups_with_members(client: Client, groups: Collection[str]) -> list[str]:
+    """Return those of the groups that have members in the cluster."""
+    described = await admin_of(client).describe_groups(groups)
+    for error in described.failed.values():
+        if not isinstance(error, UnknownGroupError):
+            raise error
+    return [
+        name for name, each in described.items() if not isinstance(each, StreamkeepError) and each.members
+    ]
+
+
+async def with_retries(
+    client: Client,
+    step: Callable[[], Awaitable[T]],
+    retriable: Callable[[BaseException], bool] = is_retriable,
+) -> T:
+    """Call `step` and return its result. After a retriable error, such as a leader change, call it again
+    until the client's request timeout has passed.
+    """
+    policy = RetryPolicy(first_wait_ms=20, max_wait_ms=500, budget_ms=round(client.request_timeout_s * 1_000))
+    return await call_with_retries(
+        step, clock=client.clock, rng=client.rng, policy=policy, retriable=retriable
+    )
+
+
+async def for_each(
+    client: Client,
+    partitions: Collection[TopicPartition],
+    step: Callable[[TopicPartition], Awaitable[T]],
+    *,
+    at_once: int = 50,
+) -> dict[TopicPartition, T]:
+    """Run a step for many partitions concurrently, with retries. The first failure cancels the others."""
+    slots = asyncio.Semaphore(at_once)
+
+    async def run(partition: TopicPartition) -> T:
+        async with slots:
+            return await with_retries(client, partial(step, partition))
+
+    tasks = [start_task(run(each)) for each in partitions]
+    try:
+        return dict(zip(partitions, await asyncio.gather(*tasks), strict=True))
+    finally:
+        await cancel_and_wait(*tasks)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import Catalog
+from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
 from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.fetching import FrameFetcher
 from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
@@ -14,7 +13,6 @@ from streamkeep.routing import Asked, ask_leaders
 from streamkeep_common.errors import (
     StreamkeepError,
     UnavailableError,
-    UnknownGroupError,
     raise_if_error,
 )
 from streamkeep_common.image.access import Acl
@@ -38,6 +36,8 @@ POINT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 5.0
 QUEUE_STATE_BYTES = 16 * KIB
 """The largest state of a work queue that a running link copies whole. It is stored every second."""
+WHOLE_QUEUE_BYTES = 1_024 * KIB
+"""The largest one that a switchover or a backup keeps whole."""
 
 
 class ClusterSource:
@@ -51,7 +51,7 @@ class ClusterSource:
     ) -> None:
         self._queue_state_bytes = queue_state_bytes
         self._client = client
-        self._admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+        self._admin = admin_of(client)
         self._config = config
         self._catalog = Catalog(client, lambda each: config.selects_topic(each.name))
         self._fetcher = FrameFetcher(client)
@@ -77,17 +77,13 @@ class ClusterSource:
         return response.point
 
     async def active_groups(self, groups: Collection[str]) -> list[str]:
-        active = []
-        for name, group in (await self._admin.describe_groups(groups)).items():
-            if isinstance(group, StreamkeepError):
-                if not isinstance(group, UnknownGroupError):
-                    raise group
-            elif group.members:
-                active.append(name)
-        return active
+        return await groups_with_members(self._client, groups)
 
     async def list_acls(self) -> list[Acl]:
         return await self._admin.list_acls()
+
+    async def list_users(self) -> list[str]:
+        return await self._admin.list_users()
 
     async def read(
         self, partition: SourcePartition, offset: int, *, last_epoch: int, wake: Callable[[], None]

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import NamedTuple
 
-from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
+from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
@@ -31,8 +31,6 @@ from streamkeep_proto.v1.queues_pb2 import (
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
 GROUPS_AT_A_TIME = 64
-COPY_GROUPS = "copy group offsets"
-"""The name of this job in the errors of a link's status."""
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
 
@@ -49,8 +47,6 @@ class CopiedGroups(NamedTuple):
     """The work queues that keep their state, because their workers have finished jobs in the mirror."""
     partial_queues: list[str]
     """The work queues of which only the lowest unfinished offsets were copied."""
-    moved: set[str]
-    """Below feature level 11, the groups that keep later offsets, because they have committed in a mirror."""
     rewound: set[str]
     """Below feature level 11, the groups that were moved back, although they may have committed there."""
 
@@ -96,8 +92,7 @@ async def commit_groups(
 
 
 async def _has_recovery_level(client: Client) -> bool:
-    admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
-    return (await admin.describe_cluster()).feature_level >= RECOVERY_FEATURE_LEVEL
+    return (await admin_of(client).describe_cluster()).feature_level >= RECOVERY_FEATURE_LEVEL
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
@@ -135,7 +130,7 @@ class _Copy:
     validate_only: bool
     restored: dict[str, bytes]
     copied: CopiedOffsets | None
-    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set(), set()))
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set()))
 
     def spare_moved(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
         """Remove from `group` the offsets that would undo its own commits in the mirrors."""
@@ -148,7 +143,6 @@ class _Copy:
                     continue
                 mirror = self.mirrors[topic.topic]
                 if has_moved := self.copied.has_moved(group.group, mirror, each.partition, found):
-                    self.result.moved.add(group.group)
                     del topic.partitions[at]
                 elif has_moved is None:
                     self.result.rewound.add(group.group)

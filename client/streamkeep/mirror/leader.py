@@ -2,8 +2,8 @@
 
 The leader takes restore points (consistent snapshots of the source's end offsets and group offsets), and
 stores each once the mirrors have reached it. It also keeps the destination's topics, group offsets and ACLs
-in line with the source, and reports the link's status. If one of these periodic jobs fails, the error appears
-in the status and the job is retried.
+in line with the source, compares the two clusters, and reports the link's status. If one of these periodic
+jobs fails, the error appears in the status and the job is retried.
 """
 
 from __future__ import annotations
@@ -20,35 +20,51 @@ from streamkeep.admin.mirror_topics import (
     alter_mirrors,
     create_mirror,
 )
-from streamkeep.mirror import planning
+from streamkeep.mirror import codes, planning
 from streamkeep.mirror.acls import AclCopier
 from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
+from streamkeep.mirror.comparison.compare import differences, lasting
+from streamkeep.mirror.comparison.facts import Facts
+from streamkeep.mirror.comparison.gathering import gather
+from streamkeep.mirror.comparison.stored import stored_findings, to_stored
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.group_offsets import COPY_GROUPS, commit_groups
+from streamkeep.mirror.group_offsets import commit_groups
 from streamkeep.mirror.matching import source_frame
 from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
 from streamkeep.mirror.source import Source, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.mirror.starts import first_cuts
-from streamkeep.mirror.state import ACLS, PENDING, POINT, STATUS, USED, read_checkpoints, write_state
+from streamkeep.mirror.state import (
+    ACLS,
+    COMPARISON,
+    PENDING,
+    POINT,
+    STATUS,
+    USED,
+    read_checkpoints,
+    write_state,
+)
 from streamkeep.mirror.status import topic_status
 from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
-    AuthorizationFailedError,
     ClusterMismatchError,
+    InvalidSettingError,
     StreamkeepError,
-    TopicExistsError,
+    UnknownSettingError,
+    UnsupportedFeatureError,
 )
+from streamkeep_common.findings import Severity, messages
 from streamkeep_common.tasks import AutoResetEvent, run_together
+from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorCut
-from streamkeep_proto.v1.mirror_state_pb2 import StoredStatus
-from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
+from streamkeep_proto.v1.mirror_state_pb2 import StoredComparison, StoredStatus
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
 
 ROUND_S = 1.0
 """How often a mirror link takes a restore point (a consistent snapshot of the source's offsets), and updates
@@ -59,6 +75,12 @@ FIRST_CHECK_S = 0.05
 """The initial delay between checks of whether the mirrors have caught up with a snapshot of the source's
 offsets. The delay doubles up to a limit.
 """
+
+COMPARE_S = 2.0
+"""The time between two comparisons of the clusters, in which the link should have followed any change."""
+
+BUCKET_CHECK_S = 5.0
+"""How long a destination is taken to have no bucket after it has refused to tier a mirror."""
 
 CALL_TIMEOUT_S = 2.0
 MAX_LISTED = 100
@@ -92,11 +114,11 @@ class Leader:
         self._source_points: dict[str, TopicPoint] = {}
         self._growing: set[str] = set()
         self._first_topics: set[str] | None = None
-        self._left_out: set[str] = set()
+        self._no_bucket_until_s = float("-inf")
         self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
-        self._unread_groups: dict[str, str] = {}
+        self._point_waiter: asyncio.Future[RestorePoint] | None = None
         self._has_point = AutoResetEvent()
         self._has_stored = AutoResetEvent()
 
@@ -105,7 +127,7 @@ class Leader:
         ClusterMismatchError if the source is not the cluster that the link copied before.
         """
         await self._destination.refresh()
-        jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._watch_old_source()]
+        jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._keep_comparing()]
         reported = self._destination.state.status.topics
         self._growing = {each.topic for each in reported if each.state == State.SOURCE_GROWING}
         if self._config.acls:
@@ -151,9 +173,11 @@ class Leader:
         while True:
             began_s, asked_ms, point = self._clock.monotonic(), self._clock.now_ms(), None
             topics, deleted_below = [source for source, _ in self._copying()], self._deleted_below
+            waiter = self._point_waiter
             async with self._job("take a restore point"):
                 point = await self._source.take_point(topics) if topics else None
-                self._unread_groups = {} if point is None else dict(point.unread_groups)
+                if waiter is not None and not waiter.done():
+                    waiter.set_result(point or RestorePoint())
             async with self._job("describe the source"):
                 await self._follow_topics()
                 # Discard a restore point that lacks a new topic or partition, which a transaction in the
@@ -197,24 +221,8 @@ class Leader:
         self._plans = plans
 
     def _plan(self, source: SourceCluster) -> dict[str, TopicPlan]:
-        """Plan the link's topics, without the optional ones that it cannot copy."""
         destination = self._destination
-        plans = planning.plan_topics(self._config, source, destination.cluster_id, destination.topics)
-        for name in filter(self._config.is_optional, list(plans)):
-            if plans[name].state is State.CONFLICT:
-                self._leave_out(name, plans.pop(name).detail)
-            elif plans[name].state is State.MISSING or (
-                plans[name].state is State.CREATING and name in self._left_out
-            ):
-                del plans[name]
-        return plans
-
-    def _leave_out(self, topic: str, why: str) -> None:
-        if topic not in self._left_out:
-            _logger.warning(
-                "topic %s is not copied until this is fixed and the link restarted: %s", topic, why
-            )
-        self._left_out.add(topic)
+        return planning.plan_topics(self._config, source, destination.cluster_id, destination.topics)
 
     async def _update(self, plan: TopicPlan, cluster_id: str) -> bool:
         """Create a mirror, or give it the partitions and settings of its source. Returns whether anything
@@ -223,15 +231,9 @@ class Leader:
         source, mirror = plan.source, plan.mirror
         if source is not None and plan.state is State.CREATING:
             topic = planning.new_mirror(self._config.name, cluster_id, source, self._config.settings)
-            try:
-                await self._check_readable(source, cluster_id)
-                topic.mirror.cuts.extend(await self._first_cuts(source))
-                await create_mirror(self._client, topic)
-            except (AuthorizationFailedError, TopicExistsError) as error:
-                if not self._config.is_optional(source.name):
-                    raise
-                self._leave_out(source.name, error.message)
-                return True
+            await self._check_readable(source, cluster_id)
+            topic.mirror.cuts.extend(await self._first_cuts(source))
+            await create_mirror(self._client, topic)
             if source.unmapped_settings:
                 unmapped = ", ".join(source.unmapped_settings)
                 _logger.warning("these settings of topic %s are not copied: %s", source.name, unmapped)
@@ -251,13 +253,27 @@ class Leader:
         changed, unset = planning.setting_changes(source, mirror)
         if changed or unset:
             await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
-        return has_grown or bool(changed or unset)
+        return await self._follow_tier(source, mirror) or has_grown or bool(changed or unset)
+
+    async def _follow_tier(self, source: SourceTopic, mirror: TopicInfo) -> bool:
+        """Tier the mirror of a tiered topic, and return whether that was a change. Only trying shows whether
+        the destination has a bucket, because the link need not be allowed to describe the cluster.
+        """
+        changed = planning.tier_changes(self._config, source, mirror)
+        if not changed or self._clock.monotonic() < self._no_bucket_until_s:
+            return False
+        try:
+            await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed)
+        except (InvalidSettingError, UnknownSettingError, UnsupportedFeatureError):  # The comparison warns.
+            self._no_bucket_until_s = self._clock.monotonic() + BUCKET_CHECK_S
+            return False
+        return True
 
     async def _check_readable(self, topic: SourceTopic, cluster_id: str) -> None:
-        """Raise AuthorizationFailedError for an optional topic that the link may only describe, since its
-        mirror would hold up every restore point. For Kafka, the topic's `problem` tells that.
+        """Raise AuthorizationFailedError if the link may only describe the registry's topic, which it selects
+        unasked. Its mirror would hold up every restore point. For Kafka, the topic's `problem` tells that.
         """
-        if self._config.is_optional(topic.name) and not self._config.source.is_kafka:
+        if topic.name == SCHEMAS_TOPIC and not self._config.source.is_kafka:
             partition = SourcePartition(TopicPartition(topic.name, 0), topic.topic_id, cluster_id)
             await source_frame(self._source, partition, await self._source.log_start(partition))
 
@@ -343,11 +359,10 @@ class Leader:
         }
 
     def _status(self, progress: Mapping[TopicPartition, Progress]) -> StoredStatus:
-        unread = {f"read the offsets of group {name}": why for name, why in self._unread_groups.items()}
         status = StoredStatus(
             time_ms=self._clock.now_ms(),
             source=str(self._config.source),
-            errors=[f"cannot {what}: {why}" for what, why in (self._errors | unread).items()][:MAX_LISTED],
+            errors=[f"cannot {what}: {why}" for what, why in self._errors.items()][:MAX_LISTED],
             active_groups=self._active_groups[:MAX_LISTED],
             acls_ms=None if self._acls is None else self._acls.copied_ms,
         )
@@ -367,26 +382,51 @@ class Leader:
             )
         return status
 
-    async def _watch_old_source(self) -> None:
-        """Look for records that only the old source of a promoted topic has, while it is writable."""
+    # --- the comparison ---
+
+    async def _keep_comparing(self) -> None:
+        """Compare the clusters, and store the result whenever it changes."""
+        destination, state = self._destination, self._destination.state
+        due, stored = RestorePoint(), state.comparison
+        earlier = stored_findings(state, destination.topics)
         while True:
-            await self._clock.sleep(2 * ROUND_S)
-            if self._plans is None:
-                continue
-            plans = {name: plan for name, plan in self._plans.items() if _may_grow(plan)}
-            self._growing &= plans.keys()
-            topics = [
-                plan.source for name, plan in plans.items() if plan.source and name not in self._growing
-            ]
-            async with self._job("check the sources of promoted topics"):
-                for each in (await self._source.take_point(topics)).topics if topics else ():
-                    if (mirror := plans[each.topic].mirror) and planning.uncopied_offsets(each, mirror):
-                        _logger.warning(
-                            "topic %s was promoted, but its source is still written to or has records that "
-                            "were not copied; move its producers to the destination cluster",
-                            each.topic,
-                        )
-                        self._growing.add(each.topic)
+            found = None
+            async with self._job("compare the clusters"):
+                if self._plans is not None:
+                    facts = await self._gather(self._plans, due)
+                    found = differences(state, facts)
+                    # The groups follow the stored points, whatever the lag.
+                    points = filter(None, map(state.point_of, destination.mirrors.values()))
+                    groups = (each for point in points for each in point.point.groups)
+                    due = RestorePoint(topics=facts.latest.topics, groups=groups)
+            if found is not None:
+                findings, earlier = lasting(found, earlier), found
+                self._growing = {each.topic or "" for each in found if each.kind is codes.SOURCE_GROWING}
+                if not stored.time_ms or to_stored(findings) != list(stored.findings):
+                    known = {each.code for each in stored.findings}
+                    for message in messages((it for it in findings if it.code not in known), Severity.ERROR):
+                        _logger.warning("%s", message)
+                    stored = StoredComparison(time_ms=self._clock.now_ms(), findings=to_stored(findings))
+                    await self._write({COMPARISON: stored})
+            await self._clock.sleep(ROUND_S / 4 if self._plans is None else COMPARE_S - ROUND_S / 2)
+
+    async def _gather(self, plans: Mapping[str, TopicPlan], due: RestorePoint) -> Facts:
+        async def next_point() -> RestorePoint:
+            """Share the link's own next point, because each one delays the source's commits."""
+            self._point_waiter = asyncio.get_running_loop().create_future()
+            return await self._point_waiter
+
+        state, config = self._destination.state, self._config
+        return await gather(
+            config,
+            self._source,
+            self._client,
+            state,
+            plans,
+            due=due,
+            take_latest=next_point,
+            reads_access=config.acls,
+        )
 
     # --- groups and ACLs ---
 
@@ -396,7 +436,7 @@ class Leader:
         given = CopiedOffsets(destination.state, destination.topics.values())
         while True:
             await self._has_stored.wait()
-            async with self._job(COPY_GROUPS):
+            async with self._job("copy group offsets"):
                 await destination.refresh()
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
@@ -423,12 +463,3 @@ class Leader:
             async with self._job("copy ACLs"):
                 await acls.apply()
             await acls.store()
-
-
-def _may_grow(plan: TopicPlan) -> bool:
-    """Return whether a topic has failed over to the destination but is still writable in the source
-    cluster."""
-    source, mirror = plan.source, plan.mirror
-    if plan.state is not State.PROMOTED or source is None or mirror is None:
-        return False
-    return source.is_writable and source.topic_id == mirror.mirror.peer_topic_id

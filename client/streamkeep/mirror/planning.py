@@ -14,11 +14,12 @@ from streamkeep_common.authorization.terms import GROUP, SUBJECT, TOPIC, WILDCAR
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.image.access import Acl
 from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
-from streamkeep_common.settings.topic import COMPACT
+from streamkeep_common.settings.topic import COMPACT, TIER_SETTINGS
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING
-from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
+from streamkeep_proto.v1.mirror_state_pb2 import StoredStatus, StoredTopicStatus
+from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC
 
 
 class State(StrEnum):
@@ -43,6 +44,14 @@ PROMOTING_DETAIL = (
     "the topic accepts no writes until a switchover or a failover has finished; if that command was "
     "interrupted, run it again"
 )
+FROZEN_DETAIL = (
+    "neither cluster accepts writes, because a switchover has frozen the source; if it was interrupted, run "
+    "`streamctl mirror switchover` again, or with --cancel"
+)
+MISSING_DETAIL = "the source has no such topic, or ACLs hide it from the link"
+RECREATED_DETAIL = "the source has a new topic of this name, which the promoted one keeps from being copied"
+
+OF_MIRRORS = (State.COPYING, State.STOPPED, State.SOURCE_FROZEN, State.SOURCE_GONE, State.UNSELECTED)
 
 
 class TopicPlan(NamedTuple):
@@ -52,6 +61,26 @@ class TopicPlan(NamedTuple):
     detail: str
     source: SourceTopic | None
     mirror: TopicInfo | None
+
+    @property
+    def pair(self) -> tuple[SourceTopic, TopicInfo] | None:
+        """The topic and its mirror, if the two should be equal."""
+        source, mirror = self.source, self.mirror
+        if self.state not in (State.COPYING, State.PROMOTING) or source is None or mirror is None:
+            return None
+        return (source, mirror) if source.topic_id == mirror.mirror.peer_topic_id else None
+
+    @property
+    def is_promoted(self) -> bool:
+        return self.state in (State.PROMOTED, State.SOURCE_GROWING)
+
+    @property
+    def may_grow(self) -> bool:
+        """Whether the topic was promoted, but is still writable in the source too."""
+        source = self.source
+        return (
+            self.state is State.PROMOTED and source is not None and source.is_writable and not source.problem
+        )
 
 
 def check_clusters(
@@ -99,7 +128,8 @@ def _state_of_mirror(config: LinkConfig, source: SourceTopic | None, topic: Topi
     if topic.mirror.state == TOPIC_PROMOTING:
         return State.PROMOTING, PROMOTING_DETAIL
     if topic.mirror.state != TOPIC_MIRROR:
-        return State.PROMOTED, ""
+        is_new = source is not None and source.is_writable and source.topic_id != topic.mirror.peer_topic_id
+        return (State.SOURCE_GROWING, RECREATED_DETAIL) if is_new else (State.PROMOTED, "")
     if not config.selects_topic(topic.name):
         return State.UNSELECTED, "the link file no longer selects this topic"
     if source is None:
@@ -113,7 +143,7 @@ def _state_without_mirror(
     source: SourceTopic | None, destination_id: str, topic: TopicInfo | None
 ) -> tuple[State, str]:
     if source is None:
-        return State.MISSING, "the source has no such topic, or ACLs hide it from the link"
+        return State.MISSING, MISSING_DETAIL
     if source.mirror_of == destination_id:
         return State.CONFLICT, "the source topic is itself a mirror of the destination cluster"
     if topic is None:
@@ -121,6 +151,32 @@ def _state_without_mirror(
     if source.origin_id == (topic.mirror.origin_id or topic.topic_id):
         return State.CONFLICT, "the destination has the original topic; a failback makes it a mirror"
     return State.CONFLICT, "the destination has an unrelated topic of this name"
+
+
+def state_in_status(plan: TopicPlan) -> tuple[str, str]:
+    """Return a topic's state and its detail as an operator sees them. A frozen source is still copied."""
+    is_frozen = plan.state is State.COPYING and plan.source is not None and plan.source.is_frozen
+    return (State.SOURCE_FROZEN, FROZEN_DETAIL) if is_frozen else (plan.state, plan.detail)
+
+
+def reported(status: StoredStatus, topics: Mapping[str, TopicInfo]) -> dict[str, StoredTopicStatus]:
+    """Return what the link last reported of each topic, unless the metadata of its `topics` in the
+    destination contradicts that.
+    """
+    stored = {each.topic: each for each in status.topics}
+    without_mirror = (State.CREATING, State.MISSING, State.CONFLICT)
+    found = {name: each for name, each in stored.items() if each.state in without_mirror}
+    for name, topic in topics.items():
+        possible = (
+            OF_MIRRORS if topic.mirror.state in MIRROR_STATES else (State.PROMOTED, State.SOURCE_GROWING)
+        )
+        if topic.mirror.state == TOPIC_PROMOTING:
+            found[name] = StoredTopicStatus(state=State.PROMOTING, detail=PROMOTING_DETAIL)
+        elif name in stored and stored[name].state in possible:
+            found[name] = stored[name]
+        else:
+            found[name] = StoredTopicStatus(state=possible[0])
+    return found
 
 
 def new_mirror(
@@ -147,6 +203,17 @@ def setting_changes(source: SourceTopic, mirror: TopicInfo) -> tuple[dict[str, s
     current = _copied({each.name: each.value for each in mirror.settings if not each.is_default})
     changed = {name: value for name, value in wanted.items() if current.get(name) != value}
     return changed, sorted(current.keys() - wanted.keys())
+
+
+def tier_changes(config: LinkConfig, source: SourceTopic, mirror: TopicInfo) -> dict[str, str]:
+    """Return the settings that make the mirror of a tiered topic tiered, unless it is, or was told not to be.
+    Those that the destination has chosen stay.
+    """
+    chosen = {each.name for each in mirror.settings if not each.is_default or each.source == FROM_TOPIC}
+    chosen.update(config.settings)
+    if source.settings.get("tier") != "on" or "tier" in chosen:
+        return {}
+    return {name: value for name, value in source.settings.items() if name in TIER_SETTINGS - chosen}
 
 
 def _copied(settings: Mapping[str, str]) -> dict[str, str]:
@@ -177,12 +244,6 @@ def acl_changes(
 def acls_of_link(config: LinkConfig, acls: Iterable[Acl]) -> set[Acl]:
     """Return those of the ACLs that can apply to a topic or a group that the link selects."""
     return {each for each in acls if _concerns_link(config, each)}
-
-
-def uncopied_offsets(source: TopicPoint, promoted: TopicInfo) -> int:
-    """Return by how many offsets the old source of a promoted topic extends beyond the kept records."""
-    kept = {each.partition: each.offset for each in promoted.mirror.branches}
-    return sum(max(0, each.end_offset - kept.get(number, 0)) for number, each in enumerate(source.partitions))
 
 
 def is_compacted(settings: Mapping[str, str]) -> bool:

@@ -101,6 +101,13 @@ def partitions_of(point: RestorePoint) -> Iterable[tuple[TopicPartition, Partiti
             yield TopicPartition(topic.topic, number), partition
 
 
+def partitions_in(topics: Iterable[TopicInfo]) -> dict[TopicPartition, TopicInfo]:
+    """Return every partition of these topics, each with its topic's description."""
+    return {
+        TopicPartition(topic.name, each.partition): topic for topic in topics for each in topic.partitions
+    }
+
+
 def covers(point: RestorePoint, topics: Iterable[SourceTopic]) -> bool:
     """Return whether `point`, a snapshot of the source's offsets, includes every partition of `topics`."""
     partitions = {(each.topic, each.topic_id): len(each.partitions) for each in point.topics}
@@ -198,14 +205,8 @@ def first_offsets(mirror: TopicInfo) -> dict[int, int]:
     return {each.partition: each.offset for each in cuts}
 
 
-def left_out(stored: StoredPoint, mirror: TopicInfo) -> dict[int, int]:
-    """Return, by partition, how many of the offsets that the source had at a restore point lie before the
-    link's `start`.
-    """
-    partitions = stored.point.topics[0].partitions
-    counts = {
-        at: first - partitions[at].log_start_offset
-        for at, first in first_offsets(mirror).items()
-        if at < len(partitions)
-    }
-    return {number: count for number, count in counts.items() if count > 0}
+def left_out(stored: StoredPoint, mirror: TopicInfo) -> dict[int, range]:
+    """Return, by partition, the offsets that the source had at a restore point before the link's `start`."""
+    partitions, firsts = stored.point.topics[0].partitions, first_offsets(mirror)
+    ranges = {at: range(each.log_start_offset, firsts.get(at, 0)) for at, each in enumerate(partitions)}
+    return {number: offsets for number, offsets in ranges.items() if offsets}

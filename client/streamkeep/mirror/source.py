@@ -22,7 +22,7 @@ class SourceTopic(NamedTuple):
     origin_id: bytes
     partitions: int
     settings: Mapping[str, str]
-    """The settings that differ from the defaults, under Streamkeep's names."""
+    """The settings that differ from the built-in defaults, under Streamkeep's names."""
     unmapped_settings: Sequence[str] = ()
     """Kafka settings that have no counterpart in Streamkeep, as NAME=VALUE."""
     is_writable: bool = True
@@ -98,6 +98,10 @@ class Source(Protocol):
 
     async def list_acls(self) -> list[Acl]:
         """Return all ACLs."""
+        ...
+
+    async def list_users(self) -> list[str]:
+        """Return the users that have passwords."""
         ...
 
     async def read(

@@ -26,6 +26,7 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
     CopiedAcls,
     EpochSeed,
     MirrorCheckpoint,
+    StoredComparison,
     StoredPoint,
     StoredStatus,
     TopicControl,
@@ -33,7 +34,7 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
 )
 
 POINT, SEED, USED, CONTROL, STATUS, ACLS = "point/", "seed/", "used/", "control/", "status", "acls"
-PENDING = "pending/"
+PENDING, COMPARISON = "pending/", "comparison"
 
 TRANSACTION_TIMEOUT_MS = 10_000
 """The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
@@ -70,6 +71,7 @@ class LinkState:
     controls: dict[str, TopicControl] = field(default_factory=dict)
     status: StoredStatus = field(default_factory=StoredStatus)
     acls: CopiedAcls = field(default_factory=CopiedAcls)
+    comparison: StoredComparison = field(default_factory=StoredComparison)
 
     def point_of(self, mirror: TopicInfo) -> StoredPoint | None:
         """Return the latest saved snapshot of the source's offsets for this mirror topic, or None if there is
@@ -145,6 +147,8 @@ class LinkState:
             self.status = StoredStatus.FromString(value)
         elif key == ACLS:
             self.acls = CopiedAcls.FromString(value)
+        elif key == COMPARISON:
+            self.comparison = StoredComparison.FromString(value)
 
 
 async def ensure_state_topic(client: Client, link: str) -> None:
@@ -189,23 +193,6 @@ async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapp
     values = [each.SerializeToString() for each in records.values()]
     async with producer.transaction() as transaction:
         await transaction.send_many(state_name(link), values, keys=keys, partition=0)
-
-
-async def seed_mirrors(
-    client: Client,
-    link: str,
-    seeds: Mapping[str, EpochSeed],
-    points: Mapping[str, StoredPoint] | None = None,
-    more: Mapping[str, Message] | None = None,
-) -> None:
-    """Save the initial mirroring state of topics that are about to become mirrors. `seeds` has each topic's
-    leader epochs, and `points` has snapshots of the source's offsets. `more` has other records, by key.
-
-    Call this before changing the topics' state. It briefly interrupts running mirroring.
-    """
-    records: dict[str, Message] = {SEED + topic: each for topic, each in seeds.items()}
-    records |= {POINT + topic: each for topic, each in (points or {}).items()}
-    await store(client, link, {**records, **(more or {})})
 
 
 async def store(client: Client, link: str, records: Mapping[str, Message]) -> None:

@@ -8,13 +8,23 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
 
-from streamkeep.mirror.planning import PROMOTING_DETAIL, State, TopicPlan, is_compacted, settings_in
+from streamkeep.mirror import codes
+from streamkeep.mirror.comparison.compare import compare
+from streamkeep.mirror.planning import (
+    FROZEN_DETAIL,
+    OF_MIRRORS,
+    State,
+    TopicPlan,
+    is_compacted,
+    reported,
+    settings_in,
+)
 from streamkeep.mirror.points import Progress, left_out, voided_partitions
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.findings import Finding, Severity, messages
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint, StoredTopicStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
@@ -24,12 +34,9 @@ MAX_STOPPED = 20
 _USUAL_LAG_S = 5.0
 _HEALTHY = (State.COPYING, State.PROMOTED)
 _WITHOUT_LAG = (State.PROMOTED, State.SOURCE_GROWING, State.MISSING)
-_OF_MIRRORS = (State.COPYING, State.STOPPED, State.SOURCE_FROZEN, State.SOURCE_GONE, State.UNSELECTED)
+_OF_STATES = (codes.TOPIC_MISSING, codes.TOPIC_NOT_COPIED, codes.TOPIC_STOPPED, codes.MOVE_UNFINISHED)
+"""The findings that a topic's state shows, and which `errors` therefore does not repeat."""
 
-_FROZEN = (
-    "neither cluster accepts writes, because a switchover has frozen the source; if it was interrupted, run "
-    "`streamctl mirror switchover` again, or with --cancel"
-)
 _GROWING = "the old source is still writable, and has records that this cluster lacks"
 _PAUSED = "an operator has paused the topic; `streamctl mirror resume` continues copying it"
 _RECOPYING = "the link has cut or emptied partitions, which lack older records until they are copied again"
@@ -83,10 +90,12 @@ class MirrorStatus:
     topics: tuple[MirrorTopicStatus, ...]
     errors: tuple[str, ...]
     """The errors that keep the mirror link from reading the source's offsets, or from copying topics, groups
-    or ACLs.
+    or ACLs, and the differences between the clusters that are errors.
     """
     active_groups: tuple[str, ...]
     """Groups whose offsets are not copied because they have members in the destination cluster."""
+    details: tuple[Finding, ...] = ()
+    """The findings of the link's latest comparison of the two clusters."""
 
     @property
     def lag_s(self) -> float | None:
@@ -127,7 +136,7 @@ def topic_status(
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
     if plan.state is State.PROMOTED and is_growing:
         status.state, status.detail = State.SOURCE_GROWING, _GROWING
-    if plan.mirror is None or plan.state not in _OF_MIRRORS:
+    if plan.mirror is None or plan.state not in OF_MIRRORS:
         return status
     found = (progress.get(TopicPartition(name, number)) for number in range(len(plan.mirror.partitions)))
     known = {number: each for number, each in enumerate(found) if each is not None}
@@ -139,7 +148,7 @@ def topic_status(
         status.state, status.detail = State.STOPPED, f"{len(errors)} of its partitions cannot be copied"
         status.stopped.update(dict(islice(errors.items(), MAX_STOPPED)))
     if plan.source is not None and plan.source.is_frozen:
-        status.state, status.detail = State.SOURCE_FROZEN, _FROZEN
+        status.state, status.detail = State.SOURCE_FROZEN, FROZEN_DETAIL
     if source_point is not None and known.keys() >= set(range(len(source_point.partitions))):
         status.lag_records = sum(
             max(0, point.end_offset - max(point.log_start_offset, known[number].end_offset))
@@ -160,38 +169,23 @@ def link_status(
     name: str, state: LinkState, topics: Mapping[str, TopicInfo], *, processes: int, now_ms: int
 ) -> MirrorStatus:
     """Combine a link's stored status with the current state of its `topics` in the destination cluster."""
-    stored = {each.topic: each for each in state.status.topics}
-    without_mirror = (State.CREATING, State.MISSING, State.CONFLICT)
-    names = topics.keys() | {topic for topic, each in stored.items() if each.state in without_mirror}
+    stored, details = reported(state.status, topics), compare(state, topics)
+    errors = messages((each for each in details if each.kind not in _OF_STATES), Severity.ERROR)
     return MirrorStatus(
         name=name,
         source=state.status.source,
         processes=processes,
         reported_s=_age_s(state.status.time_ms, now_ms) if state.status.time_ms else None,
-        topics=tuple(
-            _topic(each, stored.get(each), topics.get(each), state, now_ms) for each in sorted(names)
-        ),
-        errors=(*state.status.errors, *hidden_groups_errors(state, topics.values())),
+        topics=tuple(_topic(each, stored[each], topics.get(each), state, now_ms) for each in sorted(stored)),
+        errors=(*state.status.errors, *errors),
         active_groups=tuple(state.status.active_groups),
+        details=tuple(details),
     )
 
 
-def hidden_groups_errors(state: LinkState, topics: Iterable[TopicInfo]) -> list[str]:
-    """Return a message if the latest restore point lacks groups that the link could not read."""
-    stored = (state.point_of(each) for each in topics if each.mirror.state in MIRROR_STATES)
-    latest = max(filter(None, stored), key=lambda each: each.asked_ms, default=None)
-    if latest is None or not latest.point.hidden_groups:
-        return []
-    return [
-        f"cannot copy the offsets of {latest.point.hidden_groups} of the source's groups, because the link's "
-        "user may not describe them: grant that, or leave them out of the link file's `groups`"
-    ]
-
-
 def _topic(
-    name: str, stored: StoredTopicStatus | None, topic: TopicInfo | None, state: LinkState, now_ms: int
+    name: str, stored: StoredTopicStatus, topic: TopicInfo | None, state: LinkState, now_ms: int
 ) -> MirrorTopicStatus:
-    stored = _current(stored or StoredTopicStatus(), topic)
     status = MirrorTopicStatus(
         topic=name,
         state=stored.state,
@@ -213,7 +207,7 @@ def _topic(
     if point is None:
         was_cut = topic.mirror.last_cut_version > max(1, state.seed_of(topic).mirror_version)
         return _recopying(status) if was_cut else status
-    skipped = status.skipped_offsets + sum(left_out(point, topic).values())
+    skipped = status.skipped_offsets + sum(map(len, left_out(point, topic).values()))
     return _with_lag(replace(status, skipped_offsets=skipped), point, topic, now_ms)
 
 
@@ -241,19 +235,6 @@ def _with_lag(
     if is_expiring and status.state in (State.COPYING, State.PAUSED, State.UNSELECTED):
         status = replace(status, detail="; ".join(filter(None, (status.detail, _EXPIRING))))
     return replace(status, lag_s=lag_s)
-
-
-def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicStatus:
-    """Return a topic's last reported mirroring status, `stored`. If the metadata in `topic` contradicts it,
-    return a minimal status derived from that metadata instead.
-    """
-    if topic is None:
-        return stored
-    if topic.mirror.state == TOPIC_PROMOTING:
-        return StoredTopicStatus(state=State.PROMOTING, detail=PROMOTING_DETAIL)
-    is_mirror = topic.mirror.state in MIRROR_STATES
-    possible = _OF_MIRRORS if is_mirror else (State.PROMOTED, State.SOURCE_GROWING)
-    return stored if stored.state in possible else StoredTopicStatus(state=possible[0])
 
 
 def _age_s(time_ms: int, now_ms: int) -> float:

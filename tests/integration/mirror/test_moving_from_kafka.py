@@ -19,7 +19,7 @@ from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError, copier
 from streamkeep.mirror.kafka import reading, requests
 from streamkeep.mirror.kafka.converting import codec_of
 from streamkeep.mirror.kafka.reading import record_of
-from streamkeep.mirror.operations import from_kafka
+from streamkeep.mirror.operations import from_kafka, survey
 from streamkeep.testing import Cluster
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import Codec
@@ -194,7 +194,7 @@ async def test_a_key_that_kafka_deleted_while_the_link_was_down_blocks_the_switc
         await caught_up(config)
         assert "whose key Kafka has deleted" in (await admin.drill(config)).findings[0]
         assert "deleted" in " ".join((await admin.failover("users", dry_run=True)).warnings)
-        with pytest.raises(MirrorOperationError, match="users-0 differs from Kafka"):
+        with pytest.raises(MirrorOperationError, match="records differ in users-0"):
             await admin.switchover(config)
         await admin.delete_topic("users")
         await caught_up(config)
@@ -219,7 +219,8 @@ async def test_a_drill_proves_a_copy_and_fails_while_the_link_is_down(
     assert (report.findings, report.compared_partitions) == ([], 1)
     assert "Describe on the cluster" not in " ".join(report.warnings)
     assert read(destination.kafka_bootstrap, "proved") == read(source, "proved")
-    monkeypatch.setattr(from_kafka, "MAX_LAG_S", 0.1)
+    monkeypatch.setattr(survey, "MAX_LAG_S", 0.1)
+    monkeypatch.setattr(survey, "FOLLOW_S", 0.1)
     write(source, "proved", [b"late"])
     assert "is not running" in (await admin.drill(config)).findings[0]
 
@@ -234,7 +235,7 @@ async def test_a_record_that_kafka_has_replaced_stops_the_partition_and_blocks_t
         earlier.setattr(reading, "record_of", lambda each: record_of(each)._replace(value=b"kept"))
         async with running(config):
             await caught_up(config)
-    with pytest.raises(MirrorOperationError, match="replaced-0 differs from Kafka at offset 1"):
+    with pytest.raises(MirrorOperationError, match="records differ in replaced-0 at offset 1"):
         await admin.switchover(config)
     write(source, "replaced", [b"later"])
     monkeypatch.setattr(copier, "STOPPED_AFTER_S", 0.1)

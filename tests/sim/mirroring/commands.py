@@ -1,12 +1,14 @@
 """Runs a switchover, failover or failback as an operator would: again and again, until a run succeeds."""
 
 import asyncio
+from contextlib import suppress
 
 from streamkeep import errors
 from streamkeep_common import methods
-from tests.sim.mirroring.world import PATIENCE_S
+from tests.sim.mirroring.ledger import COPIED, INPUT, SIDE
+from tests.sim.mirroring.world import PATIENCE_S, RETENTION
 from tests.sim.victim import wake
-from tests.sim.violation import InvariantError
+from tests.sim.violation import InvariantError, require
 
 REPEATABLE = "an interrupted command can be run again"
 
@@ -70,6 +72,16 @@ class Run:
         return not self.host.task.done()
 
 
+async def repeat_deletions(world, error):
+    """Delete again what a crash has brought back in the source, if a refusal names such records."""
+    for each in getattr(error, "details", ()):
+        if each.code == "records-missing":
+            is_deleted = each.topic == INPUT or (each.topic == SIDE and world.plan.hazard == RETENTION)
+            require(is_deleted, COPIED, each.text)
+            with suppress(errors.StreamkeepError):
+                await world.source.admin.delete_records({(each.topic, each.partition): each.offsets.stop})
+
+
 async def operate(world, name, command, *, after_kill=None):
     """Run a command to its end, after up to two runs that are interrupted. Returns the reports of all runs.
 
@@ -97,6 +109,7 @@ async def operate(world, name, command, *, after_kill=None):
             break
         if world.now_s() > deadline_s:
             raise InvariantError(REPEATABLE, f"{name} keeps failing: {outcome!r}")
+        await repeat_deletions(world, outcome)
         await asyncio.sleep(0.5)
     world.end_processes(suspended)
     outcomes = [each.host.task.result() for each in runs if each.host.task.done()]

@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 from streamkeep.mirror import copier, status
-from streamkeep.mirror.operations import failback, plans
+from streamkeep.mirror.operations import failback, plans, truncation
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep_broker.groups import offsets
 from streamkeep_broker.log.background.cleaner import Cleaner
@@ -76,10 +76,7 @@ def trust_a_voided_point():
 
 
 def conceal_a_second_copy():
-    async def may_drop_tombstones(_self, _pair, _kept, _age_ms):
-        return False
-
-    return patch.object(failback._Planner, "_may_drop_tombstones", may_drop_tombstones)
+    return patch.object(truncation, "_may_drop_tombstones", lambda _found, _kept: False)
 
 
 def freeze_before_checking():

@@ -259,8 +259,6 @@ async def check_failover(world, term, horizon_s, reports):
     for write in world.ledger.history():
         topic, number = write.partition
         write.is_uncovered |= excusable.get(topic, False) and f"{topic}-{number}" in warnings
-        if topic == INPUT and write.offset is not None:  # The mirror's own log start may trail the point's.
-            write.is_deleted |= write.offset < world.watch.stored_starts[write.partition]
     snapshot = await world.patiently(partial(world.snapshot, region))
     world.ledger.check(snapshot, ledger.FAILED_OVER, horizon_s=horizon_s)
     world.ledger.end_term_by_failover(term, snapshot, horizon_s)

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from functools import lru_cache
 from unittest.mock import patch
 
-from streamkeep.mirror import leader, points
 from streamkeep_broker.services import mirror_append
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.methods import TAKE_RESTORE_POINT
@@ -39,8 +38,6 @@ class Watch:
         self._newest = {}
         self._explained_starts = defaultdict(int)
         """For each partition, the highest log start of any restore point, or the end of a hole."""
-        self.stored_starts = defaultdict(int)
-        """For each partition, its log start in the last restore point that a link has stored."""
         self.point_requested = asyncio.Event()
         world.fabric.taps[TAKE_RESTORE_POINT.path] = self._on_point_message
 
@@ -147,16 +144,7 @@ class Watch:
             self._on_stored(subscription, push, had_records=had_records)
             return size_bytes
 
-        def watched_points(pending, *arguments):
-            self.stored_starts |= {
-                each: at.log_start_offset for each, at in points.partitions_of(pending.point)
-            }
-            return points.stored_points(pending, *arguments)
-
-        with (
-            patch.multiple(mirror_append, _store=watched_store, Subscription=watched_subscription),
-            patch.object(leader, "stored_points", watched_points),
-        ):
+        with patch.multiple(mirror_append, _store=watched_store, Subscription=watched_subscription):
             yield
 
 

@@ -3,10 +3,20 @@
 from unittest.mock import patch
 
 from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.codes import subject_of
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
 from streamkeep_common.errors import RestorePointUnavailableError
 from tests.support.waiting import eventually
+
+
+def said(report):
+    """Return the code and the subject of each finding that is more than a notice."""
+    return [
+        " ".join(str(it) for it in subject_of(each) if it is not None)
+        for each in report.details
+        if each.severity != "notice"
+    ]
 
 
 def fail_over(config, _source, destination, **options):

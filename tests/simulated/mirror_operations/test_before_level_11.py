@@ -8,7 +8,7 @@ from streamkeep import Consumer
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said
 
 FOLLOWS_S = 3
 
@@ -43,7 +43,7 @@ def test_the_link_follows_a_reset_but_keeps_a_commit_in_the_mirror_even_after_a_
         await regions.stop_link(link)
         await regions.run_link(config)
         (warning,) = (await regions.operate(operation, config)).warnings
-        assert warning.startswith("the groups g have read further") and await west.offset("t") == 9
+        assert warning.startswith("group g has read further") and await west.offset("t") == 9
 
     story()
 
@@ -58,8 +58,7 @@ async def test_a_group_that_the_link_has_never_copied_is_kept_or_named(regions):
     await west.admin.alter_group_offsets("set", {("t", 0): 5})
     for group in ("reader", "set"):
         await east.admin.alter_group_offsets(group, {("t", 0): 1})
-    kept, rewound = (await regions.operate(switchover, config)).warnings
-    assert kept.startswith("the groups reader have read") and rewound.startswith("the groups set go back")
+    assert said(await regions.operate(switchover, config)) == ["group-ahead t 0 reader", "group-rewound set"]
     assert [await west.offset("t", each) for each in ("reader", "set")] == [10, 1]
 
 

@@ -72,8 +72,9 @@ async def test_a_failover_names_the_topics_that_the_link_was_not_copying(regions
     planned = await regions.operate(fail_over, config, dry_run=True)
     assert (await regions.operate(fail_over, config)).warnings == planned.warnings
     assert planned.warnings == [
-        "the link had stopped copying recreated (source-gone), so their records may be out of date",
-        "the link has no mirror of taken (conflict), so the failover does not include them",
+        "the link has stopped copying recreated (source-gone: the source topic was deleted and created "
+        "again)",
+        "the link has not copied taken (conflict: the destination has an unrelated topic of this name)",
     ]
 
 
@@ -117,6 +118,6 @@ async def test_a_switchover_from_kafka_refuses_a_recreated_topic_with_the_same_o
     await east.admin.delete_topic("t")
     await east.admin.create_topic("t", partitions=1)
     await east.write("t", [b"new"])
-    with pytest.raises(MirrorOperationError, match="not the topic that the destination has copied"):
+    with pytest.raises(MirrorOperationError, match="deleted and created again"):
         await regions.operate(move_from_kafka, config)
     assert await regions.west.state("t") == "mirror"

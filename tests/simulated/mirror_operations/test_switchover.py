@@ -8,11 +8,12 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Consumer, Producer, errors
+from streamkeep.mirror import codes
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
-from streamkeep.mirror.state import seed_mirrors
+from streamkeep.mirror.state import store
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import mirrored
 
@@ -142,10 +143,10 @@ async def test_a_drill_passes_leaves_nothing_behind_and_reports_what_is_wrong(re
     await east.admin.alter_topic_settings("t", set={"retention_ms": "1h"})
     await west.admin.alter_group_offsets("g", {("t", 0): 0})
     assert (await regions.operate(drill, config, dry_run=True)).findings == [
-        "topic new has no mirror in the destination cluster",
-        "topic t has retention_ms=3600000, but its mirror has 604800000",
         "link dr is not running, or did not catch up with t, table within 10 s",
-        "group g does not have the restore point's offsets in t-0",
+        "the link has not copied new (creating)",
+        "topic t has retention_ms=3600000, but its mirror has 604800000",
+        "group g does not have the source's offsets in t-0",
     ]
 
 
@@ -154,14 +155,16 @@ async def test_a_warning_about_the_demotion_of_the_source_is_reported_once_despi
     config, _ = await mirrored(regions)
     failures = [errors.UnavailableError("not now")] * 2
 
+    aborted = codes.TRANSACTIONS_ABORTED(item="late")
+
     async def seed(*arguments):
         if failures:
             raise failures.pop()
-        await seed_mirrors(*arguments)
+        await store(*arguments)
 
     with (
-        patch("streamkeep.mirror.operations.failback.end_transactions", return_value=["late"]),
-        patch("streamkeep.mirror.operations.failback.seed_mirrors", seed),
+        patch("streamkeep.mirror.operations.failback.end_transactions", return_value=[aborted]),
+        patch("streamkeep.mirror.operations.failback.store", seed),
     ):
         report = await regions.operate(switchover, config)
     assert (report.warnings, report.groups) == (["the open transactions of late were aborted"], ["g"])

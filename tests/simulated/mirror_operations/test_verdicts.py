@@ -15,7 +15,7 @@ from streamkeep.mirror.operations.switchover import cancel_switchover, switchove
 from streamkeep_common.errors import UnavailableError
 from tests.sim.mirroring.operator_story import Stopped, stop_at
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, mirrored, topic_status
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said, topic_status
 
 
 @in_two_regions
@@ -76,7 +76,7 @@ async def test_the_lag_behind_a_source_that_is_a_mirror_is_unknown_and_its_failo
     assert "itself a mirror" in warning
     await regions.west.admin.pause_mirror(config.name, ["t"])
     stopped, relayed = (await regions.operate(fail_over, config, dry_run=True)).warnings
-    assert "had stopped copying" in stopped and relayed == warning
+    assert "stopped copying t (paused)" in stopped and relayed == warning
 
 
 @in_two_regions
@@ -85,7 +85,7 @@ async def test_a_topic_that_the_link_file_names_in_vain_fails_a_drill_and_is_in_
     await regions.run_link(config := regions.config("t", "hidden"))
     (finding,) = (await regions.operate(drill, config, dry_run=True)).findings
     (warning,) = (await regions.operate(switchover, config, dry_run=True)).warnings
-    assert finding.startswith("topic hidden does not exist") and "names hidden" in warning
+    assert finding == warning and "names hidden" in warning
 
 
 @in_two_regions
@@ -130,7 +130,7 @@ async def test_a_frozen_source_is_an_outage_until_the_switchover_is_cancelled(re
     assert "--cancel" in (await topic_status(regions, config, state="source-frozen")).detail
     assert (await regions.west.admin.describe_mirror(config.name)).state == "degraded"
     assert (await regions.operate(drill, config, dry_run=True)).findings == [
-        "topic t is in the state frozen in the source cluster"
+        "an unfinished move has left t in the state source-frozen"
     ]
     await regions.operate(cancel_switchover, config)
     await topic_status(regions, config, state="copying")
@@ -203,9 +203,9 @@ async def test_a_drill_compares_groups_users_and_acls_with_the_source_and_not_wi
     with patch("streamkeep.admin.admin.Admin.list_users", list_users):
         report = await regions.operate(drill, replace(config, acls=True), dry_run=True)
     assert report.findings == [
-        "group g does not have the restore point's offsets in t-0",
+        "group g does not have the source's offsets in t-0",
+        "the link has not copied the changes to these ACLs: allow User:shop read on topic 't'",
         "the destination has no users for shop",
-        "only the source has these ACLs: allow User:shop read on topic 't'",
     ]
 
 
@@ -216,23 +216,23 @@ async def test_a_drill_only_warns_of_a_group_that_is_ahead_because_it_has_moved(
 
     async def verdict():
         report = await regions.operate(drill, config, dry_run=True)
-        return report.findings, report.warnings
+        return len(report.findings), said(report)
 
-    moved = [], ["group g has read further in the mirrors of t-0, and would continue from there"]
+    moved = 0, ["group-ahead t 0 g"]
     await regions.caught_up(config)
     async with Consumer(west.client, group="g", idle_timeout_ms=500) as consumer:
         await consumer.subscribe("t")
         assert [each async for each in consumer]
-        await consumer.commit()
+        await consumer.commit({("t", 0): 5})
         assert await verdict() == moved
         await east.write("t", [b"newer"])
         await east.admin.alter_group_offsets("g", {("t", 0): 6})
-        assert "has members in the destination" in (await verdict())[0][0]
+        assert await verdict() == (1, ["group-blocked t 0 g"])
     await east.admin.alter_group_offsets("g", {("t", 0): 1})
     assert await verdict() == moved
     await regions.stop_link(link)
     await regions.run_link(replace(config, groups=()))
-    assert await verdict() == (["group g does not have the restore point's offsets in t-0"], [])
+    assert await verdict() == (1, ["group-ahead t 0 g", "group-differs t 0 g"])
 
 
 @in_two_regions

@@ -6,7 +6,6 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Consumer, QueueConsumer
-from streamkeep.mirror.operations import readiness
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
@@ -102,7 +101,7 @@ def test_a_queue_keeps_its_finished_jobs_its_pause_and_its_handled_dead_letters(
 @in_two_regions
 async def test_a_plan_warns_of_a_queue_that_cannot_move_whole(regions):
     config = await busy_queue(regions)
-    with patch.object(readiness, "QUEUE_STATE_BYTES", 1):
+    with patch("streamkeep.mirror.operations.switchover.WHOLE_QUEUE_BYTES", 1):
         plan = await regions.operate(switchover, config, topics=["jobs"], dry_run=True)
     repeated, apart = plan.warnings
     assert "finished jobs may run again" in repeated and "do not move with their queues" in apart

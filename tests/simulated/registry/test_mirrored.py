@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from streamkeep import Acl
-from streamkeep.mirror import planning
+from streamkeep.mirror import MirrorOperationError, planning
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
@@ -73,7 +73,7 @@ async def test_a_cluster_that_takes_over_without_the_topic_does_not_count_from_o
 
 
 @in_two_regions
-async def test_a_link_works_between_clusters_with_registries_of_their_own_and_copies_rules(regions):
+async def test_clusters_with_registries_of_their_own_switch_over_only_if_the_file_says_so(regions):
     east = await RegistryProcess(regions.east.cluster, "east").start()
     await RegistryProcess(regions.west.cluster, "west").start()
     await regions.east.admin.create_topic("shop.orders")
@@ -83,8 +83,13 @@ async def test_a_link_works_between_clusters_with_registries_of_their_own_and_co
     regions.start_link(config)
     await regions.caught_up(replace(config, exclude_topics=("__schemas",)))
     report = await regions.operate(drill, config, dry_run=True)
-    assert not report.findings and "does not copy __schemas" in str(report.warnings)
-    report = await regions.operate(switchover, config)
-    assert report.topics == ["shop.orders"] and "does not copy __schemas" in str(report.warnings)
+    assert "does not copy __schemas" in str(report.findings)
+    assert (await regions.west.admin.describe_mirror(config.name)).state == "degraded"
+    assert "does not copy __schemas" in str((await regions.operate(fail_over, config, dry_run=True)).warnings)
+    for topics in ([], ["shop.orders"]):
+        with pytest.raises(MirrorOperationError, match="schemas-not-copied"):
+            await regions.operate(switchover, config, topics=topics)
+    report = await regions.operate(switchover, replace(config, exclude_topics=("__schemas",)))
+    assert (report.topics, report.warnings) == (["shop.orders"], [])
     assert await regions.west.admin.list_acls() == rules
     assert await east.code("POST", "/subjects/s/versions", {"schema": V1}) == 200

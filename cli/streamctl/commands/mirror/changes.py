@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
@@ -84,15 +83,15 @@ class Change:
 
     def _describe(self, report: Report, *, dry_run: bool) -> None:
         from streamctl.formats.batch_text import moment
+        from streamkeep_common.findings import Severity, merged
 
         if report.point_time_ms is not None:
             note(f"restore point: {moment(report.point_time_ms)}")
         if report.groups:
             note(f"{'would set' if dry_run else 'set'} the offsets of {counted(len(report.groups), 'group')}")
-        if report.active_groups:
-            note(f"warning: groups with members keep their offsets: {', '.join(report.active_groups)}")
-        for warning in report.warnings:
-            note(f"warning: {warning}")
+        for kind, text in merged(report.details):
+            if kind.severity is not Severity.NOTICE:
+                note(f"warning: {text} [{kind.code}]")
         if report.pause_ms is not None:
             note(f"writers were paused for {seconds_text(report.pause_ms / 1_000)}")
         if report.topics:
@@ -101,18 +100,11 @@ class Change:
             note("nothing to do" + (f": already {self.outcome}" if report.unchanged_topics else ""))
 
 
-def _risks(plan: Report) -> set[tuple[str, str]]:
-    """Return what the user agrees to with a plan, without the counts that change while clients run."""
-    return {
-        *(("warning", re.sub(r"(?<= )\d[\d,]*(?= )", "", each)) for each in plan.warnings),
-        *(("topic", each) for each in plan.topics),
-        *(("group", each) for each in plan.active_groups),
-        *(
-            ("cut", str(each.topic_partition))
-            for each in plan.partitions
-            if each.kept_offset < each.end_offset
-        ),
-    }
+def _risks(plan: Report) -> set[object]:
+    """Return what the user agrees to with a plan, without the offsets that change while clients run."""
+    from streamkeep.mirror.codes import subject_of
+
+    return {*plan.topics, *map(subject_of, plan.details)}
 
 
 def _report_fields(name: str, report: Report, *, dry_run: bool) -> dict[str, object]:
@@ -130,7 +122,8 @@ def _report_fields(name: str, report: Report, *, dry_run: bool) -> dict[str, obj
     return {
         "name": name,
         "dry_run": dry_run,
-        **asdict(replace(report, partitions=[])),
+        **asdict(replace(report, partitions=[], details=[])),
+        "details": [each.to_json() for each in report.details],
         "partitions": partitions,
     }
 

@@ -192,13 +192,15 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
     records, settings and group offsets in both clusters. It then takes a scratch topic through a failover, a
     failback and a switchover. A Kafka source is only compared.
     """
+    from streamkeep_common.findings import Severity, merged
+
     config = load_link(invocation, file, reverse=reverse)
     report = _run(invocation, config, lambda admin: admin.drill(config, progress=note, **options))
-    emit(invocation, {"name": config.name, **asdict(report)}, _drill_table(report))
-    for warning in report.warnings:
-        note(f"warning: {warning}")
-    for finding in report.findings:
-        note(f"finding: {finding}")
+    fields = asdict(replace(report, details=[])) | {"details": [each.to_json() for each in report.details]}
+    emit(invocation, {"name": config.name, **fields}, _drill_table(report))
+    for severity, label in ((Severity.WARNING, "warning"), (Severity.ERROR, "finding")):
+        for kind, text in merged(each for each in report.details if each.severity is severity):
+            note(f"{label}: {text} [{kind.code}]")
     if report.findings:
         raise CommandError(
             f"the drill has {counted(len(report.findings), 'finding')}: fix the problems listed above "

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from streamkeep.mirror import codes
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.findings import Finding
 
 UNLIMITED = -1
 
@@ -24,36 +26,28 @@ class Copy(NamedTuple):
     group_offsets: Mapping[str, int]
 
 
-class Losses(NamedTuple):
-    refusals: list[str]
-    """Losses that a switchover does not accept."""
-    warnings: list[str]
-
-
-def losses_of(copies: Mapping[TopicPartition, Copy]) -> Losses:
-    """Return one message for each topic and cause of loss.
+def losses_of(copies: Mapping[TopicPartition, Copy]) -> list[Finding]:
+    """Return one finding for each topic and cause of loss.
 
     Nearly every busy topic has some expired records, which Kafka too may delete at any moment. They are
     therefore a reason to refuse only while a group has not read them.
     """
-    refusals: dict[tuple[str, str], str] = {}
-    warnings: dict[str, str] = {}
+    found: dict[tuple[str, str], Finding] = {}
     for partition, copy in sorted(copies.items(), key=lambda each: each[1].size_bytes):
-        topic = partition.topic
+        topic, number = partition
         if copy.retention_bytes != UNLIMITED and copy.size_bytes > copy.retention_bytes:
-            refusals[topic, "size"] = (
+            why = (
                 f"the mirror of {partition} takes {copy.size_bytes} bytes, more than its retention.bytes of "
                 f"{copy.retention_bytes}"
             )
+            found[topic, "size"] = codes.RETENTION_DELETES(topic=topic, partition=number, why=why)
         if not copy.expired:
             continue
         if behind := [group for group, offset in copy.group_offsets.items() if offset < copy.expired.stop]:
-            refusals[topic, "age"] = (
-                f"group {min(behind)} has not read the records of {partition} older than its retention.ms"
+            why = f"group {min(behind)} has not read the records of {partition} older than its retention.ms"
+            found[topic, "unread"] = codes.RETENTION_DELETES(
+                topic=topic, partition=number, group=min(behind), offsets=copy.expired, why=why
             )
         else:
-            warnings[topic] = (
-                f"topic {topic} has records older than its retention.ms, which may be deleted here sooner "
-                "than in Kafka"
-            )
-    return Losses(sorted(refusals.values()), sorted(warnings.values()))
+            found[topic, "age"] = codes.RETENTION_SOONER(topic=topic, partition=number, offsets=copy.expired)
+    return [found[each] for each in sorted(found)]

@@ -128,6 +128,9 @@ class KafkaSource:
     async def list_acls(self) -> list[Acl]:
         raise UnsupportedFeatureError("ACLs cannot be copied from Kafka")
 
+    async def list_users(self) -> list[str]:
+        raise UnsupportedFeatureError("the users of Kafka cannot be listed")
+
     async def read(
         self,
         partition: SourcePartition,

@@ -7,37 +7,38 @@ clusters: a failover, a failback and a planned switchover.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
-from streamkeep.mirror.catalog import describe_topics, topics_of_link
-from streamkeep.mirror.cluster_source import ClusterSource, source_topic
+from streamkeep.mirror import codes
+from streamkeep.mirror.catalog import admin_of, topics_of_link
+from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.comparison.records import record_differences
 from streamkeep.mirror.config import DRILL_PREFIX, LinkConfig
-from streamkeep.mirror.diverged import LogReader, diverged_topic
+from streamkeep.mirror.diverged import diverged_topic
 from streamkeep.mirror.link import Link
-from streamkeep.mirror.operations import comparison, losses, plans
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
-from streamkeep.mirror.operations.plans import MirrorOperationError, listed
-from streamkeep.mirror.operations.steps import POLL_S, Progress, StoredPoints, admin_of, for_each, silently
-from streamkeep.mirror.operations.switchover import MAX_LAG_S, switchover
+from streamkeep.mirror.operations.plans import MirrorOperationError
+from streamkeep.mirror.operations.steps import POLL_S, Progress, StoredPoints, namesakes, silently
+from streamkeep.mirror.operations.survey import Survey, unselected_groups
+from streamkeep.mirror.operations.switchover import switchover
+from streamkeep.mirror.points import partitions_in
 from streamkeep.mirror.state import ensure_state_topic, state_name
-from streamkeep.mirror.status import hidden_groups_errors
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
-    AuthorizationFailedError,
     GroupNotEmptyError,
     StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
 )
+from streamkeep_common.findings import Finding, Severity, messages
 from streamkeep_common.tasks import cancel_and_wait, start_task
-from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 _PARTITIONS: Final = 2
 _CLEAN_UP_S: Final = 3.0
@@ -66,6 +67,24 @@ class DrillReport:
     switchover_pause_ms: int | None = None
     warnings: list[str] = field(default_factory=list)
     """A message for each check that the drill had to skip, and for each difference that may be intended."""
+    details: list[Finding] = field(default_factory=list)
+    """What the `findings` and the `warnings` are derived from, and any notices."""
+
+    def add(self, findings: Iterable[Finding]) -> None:
+        """Add findings."""
+        self.details += findings
+        self.findings = messages(self.details, Severity.ERROR)
+        self.warnings = messages(self.details, Severity.WARNING)
+
+
+def judge_drill(config: LinkConfig, findings: Iterable[Finding]) -> list[Finding]:
+    """Return the findings as a drill rates them. It promises that a failover would work now, so it also fails
+    for what a running link merely cannot help.
+    """
+    strict = {codes.TOPIC_PROMOTED, codes.SOURCE_IS_MIRROR, codes.GROUP_BLOCKED, codes.USER_MISSING}
+    # Without `acls`, each cluster's rules are managed separately, and may differ on purpose.
+    strict |= {codes.ACL_EXTRA, codes.ACCESS_UNKNOWN} if config.acls else set()
+    return codes.rated(findings, Severity.ERROR, strict)
 
 
 async def drill(
@@ -84,90 +103,23 @@ async def drill(
     """
     report = DrillReport()
     progress("comparing the two clusters")
-    pairs = await _matching_topics(config, source, destination, topics, report)
-    if pairs:
-        await _compare(config, source, destination, pairs, report)
-    try:
-        if users := await comparison.missing_users(config, source, destination):
-            report.findings.append(f"the destination has no users for {listed(users)}")
-        # Without `acls`, each cluster's rules are managed separately, and may differ on purpose.
-        (report.findings if config.acls else report.warnings).extend(
-            await comparison.acl_problems(config, source, destination)
-        )
-    except AuthorizationFailedError:
-        report.warnings.append("users were not compared, because that needs `describe` on both clusters")
-        if config.acls:
-            report.findings.append("ACLs cannot be compared, because that needs `describe` on both clusters")
+    async with (
+        aclosing(ClusterSource(source, config)) as reading,
+        StoredPoints(destination, config.name) as stored,
+    ):
+        survey = Survey(config, reading, destination, stored, topics)
+        report.add(judge_drill(config, await survey.run()))
+    report.add(
+        await unselected_groups(config, source, list((await namesakes(source, survey.mirrors)).values()))
+    )
+    compared = await record_differences(source, destination, survey.mirrors, stored.state)
+    report.add(filter(None, compared.values()))
+    unknown = partitions_in(survey.mirrors).keys() - compared.keys()
+    report.add(codes.POINT_MISSING(topic=topic, partition=number) for topic, number in sorted(unknown))
+    report.lag_ms, report.compared_partitions = survey.lag_ms, len(compared)
     if not dry_run:
         await _Rehearsal(config, source, destination, report, progress).run()
     return report
-
-
-async def _matching_topics(
-    config: LinkConfig, source: Client, destination: Client, wanted: Collection[str], report: DrillReport
-) -> list[tuple[TopicInfo, TopicInfo]]:
-    """Add the topics that are not mirrored properly to `report`, and return the other topics as (source
-    topic, mirror) pairs.
-    """
-    originals = await describe_topics(source, lambda each: config.selects_topic(each.name))
-    mirrors = await topics_of_link(destination, config.name)
-    names = originals.keys() | mirrors.keys() | config.named_topics
-    left_out = set(filter(config.is_optional, names.difference(mirrors, wanted)))
-    report.warnings += losses.optional_topic_warnings(left_out)
-    names -= left_out
-    if unknown := set(wanted) - names:
-        raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
-    if not names:
-        report.findings.append(f"link {config.name} selects no topic")
-    pairs = []
-    for name in sorted(set(wanted) or names):
-        if problem := comparison.topic_problem(config.name, originals.get(name), mirrors.get(name)):
-            report.findings.append(f"topic {name} {problem}")
-        else:
-            pairs.append((originals[name], mirrors[name]))
-            report.findings += comparison.setting_differences(*pairs[-1])
-    return pairs
-
-
-async def _compare(
-    config: LinkConfig,
-    source: Client,
-    destination: Client,
-    pairs: Sequence[tuple[TopicInfo, TopicInfo]],
-    report: DrillReport,
-) -> None:
-    """Wait for the mirrors to catch up with the source, then compare the two clusters' records and group
-    offsets. Adds any differences to `report`.
-    """
-    originals, mirrors = [each for each, _ in pairs], [each for _, each in pairs]
-    async with StoredPoints(destination, config.name) as stored:
-        await stored.read()
-        began_s = source.clock.monotonic()
-        try:
-            await stored.wait_for_source(source, originals, mirrors, MAX_LAG_S)
-            report.lag_ms = _ms_since(source, began_s)
-        except MirrorOperationError as error:
-            report.findings.append(error.message)
-    async with aclosing(ClusterSource(source, config)) as reading:
-        topics = [source_topic(each) for each in originals]
-        findings, warnings = await comparison.group_problems(config, reading, destination, topics)
-    report.findings += [*hidden_groups_errors(stored.state, mirrors), *findings]
-    report.warnings += [*losses.left_out_warnings(stored.state, mirrors), *warnings]
-    partitions = plans.partitions_in(mirrors)
-
-    async def matches(each: TopicPartition) -> bool | None:
-        mirror = partitions[each]
-        point = plans.point_to_keep(stored.state.point_of(mirror), mirror, each.partition)
-        return (
-            None if point is None else await comparison.has_same_records(original, copy, mirror, each, point)
-        )
-
-    async with aclosing(LogReader(source)) as original, aclosing(LogReader(destination)) as copy:
-        results = await for_each(source, partitions, matches, at_once=4)
-    report.compared_partitions = sum(each is not None for each in results.values())
-    for outcome, problem in ((None, "there is no restore point for"), (False, "the records differ in")):
-        if found := [each for each, result in results.items() if result is outcome]:
-            report.findings.append(f"{problem} {listed(found)}")
 
 
 class _Rehearsal:
@@ -200,7 +152,7 @@ class _Rehearsal:
             await admin_of(self._source).create_topic(self._name, partitions=_PARTITIONS)
             await self._fail_back(await self._fail_over())
         except MirrorOperationError as error:
-            self._report.findings.append(f"the rehearsal failed: {error.message}")
+            self._report.add([codes.REHEARSAL_FAILED(why=error.message)])
         except (StreamkeepError, asyncio.CancelledError):
             # A leftover temporary mirror would trigger the lag alert. The next drill also deletes it.
             with suppress(StreamkeepError, TimeoutError):

@@ -7,54 +7,54 @@ stored. The old source's topics then become mirrors, truncated to the records th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing
-from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from streamkeep.client import Client
+from streamkeep.mirror import codes
 from streamkeep.mirror.acls import KnownAcls, handed_over
-from streamkeep.mirror.catalog import describe_topics, topics_of_link
+from streamkeep.mirror.catalog import (
+    admin_of,
+    describe_topics,
+    groups_with_members,
+    offsets_of,
+    topics_of_link,
+)
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
-from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail
+from streamkeep.mirror.diverged import LogReader, find_tail
 from streamkeep.mirror.group_offsets import commit_groups
-from streamkeep.mirror.operations import losses, plans
-from streamkeep.mirror.operations.plans import PartitionChange, Report, change_to, listed
+from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations.plans import Report, change_to
 from streamkeep.mirror.operations.steps import (
     Progress,
-    admin_of,
     apply,
     check_may_change,
     end_transactions,
     for_each,
     freeze,
-    groups_with_members,
     namesakes,
-    offsets_of,
-    open_transaction_warnings,
+    open_transactions,
+    save_tails,
     silently,
     stored_state,
     with_retries,
 )
-from streamkeep.mirror.planning import acls_of_link, is_compacted, is_tiered, settings_in
-from streamkeep.mirror.points import first_offsets
+from streamkeep.mirror.operations.truncation import DemotionPlan, Divergence, plan_demotion
+from streamkeep.mirror.planning import acls_of_link
 from streamkeep.mirror.source import SourcePartition
-from streamkeep.mirror.state import ACLS, USED, LinkState, read_checkpoints, seed_mirrors
+from streamkeep.mirror.state import ACLS, COMPARISON, SEED, USED, LinkState, read_checkpoints, store
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
-    CUT_DIVERGED,
-    CUT_RESTART,
-    CUT_TAIL,
     TOPIC_MIRROR,
     MirrorBranch,
-    MirrorCut,
 )
-from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
+from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch, StoredComparison
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
@@ -125,23 +125,6 @@ async def _keep_source(
     await demotion.run(dry_run=dry_run)
 
 
-class _Plan(NamedTuple):
-    """How to turn one partition of the original cluster into a mirror after a failover.
-
-    `cut` is the truncation that the partition needs, if any. `epoch` is the other cluster's leader epoch for
-    the last record that is kept. The two clusters have the same records below `common_end`.
-    `may_be_emptied` means that the reversed link may have to copy the partition again, and `was_compacted`
-    that compaction has reached the records to be saved.
-    """
-
-    change: PartitionChange
-    cut: MirrorCut | None
-    epoch: SourceEpoch
-    common_end: int
-    may_be_emptied: bool
-    was_compacted: bool
-
-
 class Demotion:
     """Turns the source cluster's topics into mirrors after the destination has taken over as the writable
     side.
@@ -183,21 +166,34 @@ class Demotion:
         states = [await stored_state(each, self._config.name) for each in (self._source, self._destination)]
         acls = await self._hand_over_acls(*states)
         if dry_run:
-            self._report.warnings += await open_transaction_warnings(self._source, self._old)
-            await self._rewind_groups(await self._plan(*states, saves=False), dry_run=True)
+            self._report.add(await open_transactions(self._source, self._old))
+        else:
+            self._progress(f"turning the {'destination' if self._undone else 'source'}'s topics into mirrors")
+            self._old = await freeze(self._source, self._old, self._config.name, self._destination)
+            self._report.add(await end_transactions(self._source, self._old, self._progress))
+        found = await self._read_divergences(*states)
+        planned = {each: plan_demotion(divergence) for each, divergence in found.items()}
+        self._report.partitions = [each.change for each in planned.values()]
+        self._report.add(each for plan in planned.values() for each in plan.findings)
+        if dry_run:
+            await self._rewind_groups(planned, dry_run=True)
             return
-        self._progress(f"turning the {'destination' if self._undone else 'source'}'s topics into mirrors")
-        self._old = await freeze(self._source, self._old, self._config.name, self._destination)
-        if aborted := await end_transactions(self._source, self._old, self._progress):
-            self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
-        planned = await self._plan(*states, saves=True)
+        await save_tails(self._source, "failback", self._old, planned)
         await self._rewind_groups(planned, dry_run=False)
         await self._demote(planned, acls | await self._used_offsets(planned, *states))
 
-    async def _demote(self, planned: Mapping[TopicPartition, _Plan], records: Mapping[str, Message]) -> None:
+    async def _demote(
+        self, planned: Mapping[TopicPartition, DemotionPlan], records: Mapping[str, Message]
+    ) -> None:
         """Store what the reversed link starts from, including `records`, and make the topics mirrors."""
         cluster_id = (await admin_of(self._destination).describe_cluster()).cluster_id
-        seeds, changes = {}, []
+
+        async def last_epoch(each: TopicPartition) -> SourceEpoch:
+            return await _last_epoch(logs, each, planned[each].resumes_at)
+
+        async with aclosing(LogReader(self._destination)) as logs:
+            epochs = await for_each(self._destination, planned, last_epoch)
+        records, changes = {**records, COMPARISON: StoredComparison()}, []
         for topic in self._old:
             change = change_to(TOPIC_MIRROR, topic)
             change.link, change.peer_cluster_id = self._config.name, cluster_id
@@ -206,12 +202,12 @@ class Demotion:
             partitions = [planned[each] for each in plans.partitions_in([topic])]
             change.cuts.extend(each.cut for each in partitions if each.cut is not None)
             changes.append(change)
-            seeds[topic.name] = EpochSeed(
+            records[SEED + topic.name] = EpochSeed(
                 topic_id=topic.topic_id,
                 mirror_version=topic.mirror.version + 1,
-                partitions=[each.epoch for each in partitions],
+                partitions=[epochs[each] for each in plans.partitions_in([topic])],
             )
-        await seed_mirrors(self._source, self._config.name, seeds, None, records)
+        await store(self._source, self._config.name, records)
         await apply(self._source, self._old, changes)
 
     async def _hand_over_acls(self, ours: LinkState, theirs: LinkState) -> dict[str, Message]:
@@ -224,12 +220,14 @@ class Demotion:
         ]
         known = handed_over(KnownAcls.of(theirs.acls), KnownAcls.of(ours.acls), old & live)
         revoked = (live - old) & frozenset().union(*KnownAcls.of(theirs.acls))
-        self._report.warnings += losses.revoked_acls_warnings(revoked, str(self._config.destination))
-        self._report.warnings += losses.uncopied_acls_warnings(old - known.added, str(self._config.source))
+        self._report.add(codes.ACL_RETURNS(item=it, live=self._config.destination) for it in sorted(revoked))
+        self._report.add(
+            codes.ACL_STAYS(item=it, demoted=self._config.source) for it in sorted(old - known.added)
+        )
         return {ACLS: known.stored()}
 
     async def _used_offsets(
-        self, planned: Mapping[TopicPartition, _Plan], ours: LinkState, theirs: LinkState
+        self, planned: Mapping[TopicPartition, DemotionPlan], ours: LinkState, theirs: LinkState
     ) -> dict[str, Message]:
         """Return the records that keep a later failover from reusing an offset of either cluster."""
         ends = await offsets_of(self._destination, plans.partitions_in(self._promoted.values()), "latest")
@@ -241,70 +239,42 @@ class Demotion:
             records[USED + topic.name] = ours.used_offsets(topic, own, live.ends)
         return records
 
-    async def _plan(self, ours: LinkState, theirs: LinkState, *, saves: bool) -> dict[TopicPartition, _Plan]:
-        """Decide where to truncate each partition. With `saves`, also copy the committed records that would
-        be lost to `<topic>.diverged`.
-        """
-        partitions = plans.partitions_in(self._old)
-        ends = await offsets_of(self._source, partitions, "latest")
-        new_starts = await offsets_of(self._destination, partitions, "earliest")
-        starts = await offsets_of(self._source, partitions, "earliest")
-        checkpoints = await self._read_checkpoints(ours, theirs)
+    async def _read_divergences(self, ours: LinkState, theirs: LinkState) -> dict[TopicPartition, Divergence]:
+        """Find out how each partition's two logs relate."""
+        partitions, checkpoints = plans.partitions_in(self._old), await self._read_checkpoints(ours, theirs)
+        old_logs = await _offset_ranges(self._source, partitions)
+        live_logs = await _offset_ranges(self._destination, partitions)
 
-        async def plan(each: TopicPartition) -> _Plan:
-            promoted, branch = self._promoted[each.topic], self._branches.get(each, MirrorBranch())
-            pair = _Pair(each, partitions[each], promoted, branch, starts[each], ends[each], new_starts[each])
+        async def read(each: TopicPartition) -> Divergence:
+            old, live, end = partitions[each], self._promoted[each.topic], old_logs[each].stop
+            here, there = (SourcePartition(each, side.topic_id, "") for side in (old, live))
+            branch, is_undone = self._branches.get(each, MirrorBranch()), each.topic in self._undone
+            left = (destination, there) if is_undone else (source, here)
+            common = min(end, await _common_end(*left, branch, checkpoints[each]))
             stored = theirs.points.get(each.topic)
-            age_ms = self._source.clock.now_ms() - (0 if stored is None else stored.asked_ms)
-            return await planner.plan(pair, checkpoints[each], age_ms, is_undone=each.topic in self._undone)
+            return Divergence(
+                partition=each,
+                old=old,
+                live=live,
+                old_log=old_logs[each],
+                live_log=live_logs[each],
+                old_compacted_end=(await source.compacted_end(here))[1],
+                live_compacted_end=(await destination.compacted_end(there))[1],
+                branch=branch,
+                common_end=common,
+                tail=await find_tail(logs, each, common, end, stable_offset=branch.stable_offset),
+                age_ms=self._source.clock.now_ms() - (0 if stored is None else stored.asked_ms),
+                is_undone=is_undone,
+            )
 
         async with (
             aclosing(ClusterSource(self._source, self._config)) as source,
-            aclosing(ClusterSource(self._destination, self._config)) as live,
+            aclosing(ClusterSource(self._destination, self._config)) as destination,
             aclosing(LogReader(self._source)) as logs,
-            aclosing(LogReader(self._destination)) as new_logs,
-            DivergedWriter(logs) as writer,
         ):
-            planner = _Planner(source, live, logs, new_logs, writer if saves else None)
-            planned = await for_each(self._source, partitions, plan)
-        self._report.partitions = [each.change for each in planned.values()]
-        self._report.warnings += self._warnings(planned, starts)
-        return planned
+            return await for_each(self._source, partitions, read)
 
-    def _warnings(
-        self, planned: Mapping[TopicPartition, _Plan], starts: Mapping[TopicPartition, int]
-    ) -> Iterator[str]:
-        live = "the source" if self._undone else "the destination"
-        recopied = [each for each, plan in planned.items() if plan.change.kept_offset < plan.common_end]
-        if recopied := [each for each in recopied if planned[each].common_end > starts[each]]:
-            yield (
-                f"until the reversed link has caught up, only {live} has some records of "
-                f"{listed(recopied)}: compaction or tiered storage requires copying them again"
-            )
-        if emptied := [each for each, plan in planned.items() if plan.may_be_emptied]:
-            yield (
-                f"the link from {live} may empty {listed(emptied)} and copy them again, because compaction "
-                f"can drop tombstones before they are copied; until it has caught up, only {live} has them"
-            )
-        if expired := {
-            each: plan.change.expired_offsets for each, plan in planned.items() if plan.change.expired_offsets
-        }:
-            yield (
-                f"up to {sum(expired.values()):,} records of {listed(expired)} are lost and cannot be saved: "
-                f"{live} never got them, and retention or a deletion has removed them since"
-            )
-        if compacted := [each for each, plan in planned.items() if plan.was_compacted]:
-            yield (
-                f"compaction may have removed older values and tombstones from the records to be "
-                f"saved of {listed(compacted)}"
-            )
-        late = {name: first_offsets(each) for name, each in self._promoted.items()}
-        if older := [each for each in planned if starts[each] < late[each.topic].get(each.partition, 0)]:
-            yield f"the reversed link deletes the records of {listed(older)} that precede the link's `start`"
-        if self._undone and any(each.change.end_offset > each.common_end for each in planned.values()):
-            yield "the source will use offsets that the destination has used; reset the sinks that ran there"
-
-    async def _rewind_groups(self, planned: Mapping[TopicPartition, _Plan], *, dry_run: bool) -> None:
+    async def _rewind_groups(self, planned: Mapping[TopicPartition, DemotionPlan], *, dry_run: bool) -> None:
         """Rewind the source's consumer groups whose committed offsets would make them skip records that will
         be copied from the destination.
 
@@ -312,8 +282,7 @@ class Demotion:
         than the gap that the failover left. Mirroring in the reverse direction would not correct a group that
         exists only in the source.
         """
-        first_new = {each: self._first_new_offset(each, plan.common_end) for each, plan in planned.items()}
-        reused = {each: first for each, first in first_new.items() if first < planned[each].change.end_offset}
+        reused = {each: plan.reused for each, plan in planned.items() if plan.reused}
         if not reused:
             return
         admin, point, report = admin_of(self._source), RestorePoint(), self._report
@@ -324,7 +293,7 @@ class Demotion:
                 failed[group] = offsets
                 continue
             for each in sorted(offsets.keys() & reused.keys()):
-                if offsets[each].offset > reused[each]:
+                if offsets[each].offset > reused[each].start:
                     rewound = point.groups.add(group=group).topics.add(topic=each.topic).partitions.add()
                     rewound.partition, rewound.offset = each.partition, planned[each].common_end
                     rewound.metadata = offsets[each].metadata
@@ -339,17 +308,9 @@ class Demotion:
             if error.retriable:
                 raise error
             if not isinstance(error, UnknownGroupError):
-                report.warnings.append(f"the offsets of group {group} could not be set: {error.message}")
+                report.add([codes.GROUP_NOT_SET(group=group, why=error.message)])
         report.groups, report.active_groups = sorted(groups.difference(active, failed)), sorted(active)
-
-    def _first_new_offset(self, partition: TopicPartition, common_end: int) -> int:
-        """Return the lowest offset at which the destination may have a record that the source lacks."""
-        if (
-            partition.topic in self._undone
-            or common_end < self._branches.get(partition, MirrorBranch()).offset
-        ):
-            return common_end
-        return _promotion_offset(self._promoted[partition.topic], partition.partition) or common_end
+        report.add(codes.GROUP_ACTIVE(group=each) for each in report.active_groups)
 
     async def _read_checkpoints(
         self, ours: LinkState, theirs: LinkState
@@ -364,72 +325,14 @@ class Demotion:
         return found
 
 
-class _Pair(NamedTuple):
-    """A partition in the cluster that is demoted (`old`) and in the live one, with the logs' offsets."""
-
-    partition: TopicPartition
-    old: TopicInfo
-    live: TopicInfo
-    branch: MirrorBranch
-    start: int
-    end: int
-    live_start: int
-
-
-class _Planner(NamedTuple):
-    """Plans the demotion of single partitions. If there is a `writer`, it also saves their tails."""
-
-    old: ClusterSource
-    live: ClusterSource
-    logs: LogReader
-    live_logs: LogReader
-    writer: DivergedWriter | None
-
-    async def plan(self, pair: _Pair, checkpoint: MirrorCheckpoint, age_ms: int, *, is_undone: bool) -> _Plan:
-        """Plan one partition. `age_ms` is the time since the logs were last known to agree."""
-        each, topic, _, branch, start, end, live_start = pair
-        ours, theirs = (SourcePartition(each, side.topic_id, "") for side in (topic, pair.live))
-        left = (self.live, theirs) if is_undone else (self.old, ours)
-        common = min(end, await _common_end(*left, branch, checkpoint))
-        tail = await find_tail(self.logs, each, common, end, stable_offset=branch.stable_offset)
-        if self.writer is not None:
-            await self.writer.save(each, tail, end, label=plans.cut_label("failback", topic))
-        # Compaction may have treated a transaction as committed that the failover has aborted.
-        stable = min(common, branch.stable_offset, tail.first_offset)
-        compacted_end = (await self.old.compacted_end(ours))[1] if stable < end else 0
-        may_compact = any(is_compacted(settings_in(side)) for side in (topic, pair.live))
-        kind = CUT_DIVERGED
-        if is_undone and not may_compact and compacted_end == _promotion_offset(topic, each.partition):
-            # The failover's gap counts as compacted, but it has replaced no record.
-            kind, compacted_end = CUT_TAIL, 0
-        # So may the bucket, whose objects record the outcome of every transaction in them.
-        kept = stable if compacted_end > stable or may_compact or is_tiered(topic) else common
-        cut = MirrorCut(partition=each.partition, offset=kept, kind=kind) if kept < end else None
-        epoch = SourceEpoch()
-        if kept < start:
-            cut = MirrorCut(partition=each.partition, offset=live_start, kind=CUT_RESTART)
-        elif kept > live_start and self.writer is not None:
-            epoch = await _last_epoch(self.live_logs, each, kept)
-        kept = start if kept < start or compacted_end > kept else kept  # an emptied log
-        may_be_emptied = may_compact and kept > start and await self._may_drop_tombstones(pair, kept, age_ms)
-        expired = max(0, start - (min(common, branch.stable_offset) if tail.lacks_beginning else common))
-        change = PartitionChange(each, end, kept, tail.records, expired)
-        return _Plan(change, cut, epoch, common, may_be_emptied, compacted_end > common)
-
-    async def _may_drop_tombstones(self, pair: _Pair, kept: int, age_ms: int) -> bool:
-        """Return whether the live cluster may have dropped a tombstone or marker after `kept`."""
-        _, compacted_end = await self.live.compacted_end(
-            SourcePartition(pair.partition, pair.live.topic_id, "")
-        )
-        if compacted_end > kept:
-            return True
-        ends = await offsets_of(self.live_logs.client, [pair.partition], "latest")
-        return ends[pair.partition] > kept and 2 * age_ms > int(settings_in(pair.live)["delete_retention_ms"])
-
-
-def _promotion_offset(topic: TopicInfo, partition: int) -> int | None:
-    """Return the offset at which a partition was last made writable, after any gap."""
-    return next((each.offset for each in topic.mirror.promotions if each.partition == partition), None)
+async def _offset_ranges(
+    client: Client, partitions: Collection[TopicPartition]
+) -> dict[TopicPartition, range]:
+    ends, starts = (
+        await offsets_of(client, partitions, "latest"),
+        await offsets_of(client, partitions, "earliest"),
+    )
+    return {each: range(starts[each], ends[each]) for each in partitions}
 
 
 async def _common_end(
@@ -450,7 +353,9 @@ async def _common_end(
 
 
 async def _last_epoch(logs: LogReader, partition: TopicPartition, end_offset: int) -> SourceEpoch:
-    """Return the leader epoch of the record before `end_offset`."""
+    """Return the leader epoch of the record before `end_offset`, unless that is 0."""
+    if not end_offset:
+        return SourceEpoch()
     async with aclosing(logs.frames(partition, end_offset - 1, end_offset)) as frames:
         header, _ = await anext(frames)
     return SourceEpoch(epoch=header.leader_epoch, start_offset=end_offset - 1)

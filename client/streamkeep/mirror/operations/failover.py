@@ -16,38 +16,40 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
-from typing import NamedTuple
 
 from streamkeep.client import Client
+from streamkeep.mirror import codes
 from streamkeep.mirror.appending import Appender, MirrorAppends
-from streamkeep.mirror.catalog import topics_of_link
-from streamkeep.mirror.checkpoints import epoch_at
+from streamkeep.mirror.catalog import offsets_of, topics_of_link
+from streamkeep.mirror.comparison.compare import compare, concerning, of_groups
+from streamkeep.mirror.comparison.facts import group_offsets_in
+from streamkeep.mirror.comparison.gathering import read_groups
 from streamkeep.mirror.config import check_link_name
-from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail, is_commit_marker
-from streamkeep.mirror.operations import losses, plans
+from streamkeep.mirror.diverged import LogReader, Tail, find_tail, is_commit_marker
+from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.groups import move_groups
 from streamkeep.mirror.operations.plans import (
-    MirrorOperationError,
-    PartitionChange,
     Report,
     change_to,
-    listed,
+    refuse,
 )
-from streamkeep.mirror.operations.retention import failover_warnings
+from streamkeep.mirror.operations.retention import kafka_failover_findings
 from streamkeep.mirror.operations.steps import (
     Progress,
     apply,
     for_each,
-    offsets_of,
     reaches_log_start,
+    save_tails,
     silently,
     stored_state,
     with_retries,
 )
+from streamkeep.mirror.operations.truncation import MirrorLog, PromotionPlan, plan_promotion
 from streamkeep.mirror.points import partitions_of, point_of_partition
 from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
+from streamkeep_common.findings import Finding
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -56,10 +58,9 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TOPIC_MIRROR,
     TOPIC_PROMOTING,
     TOPIC_WRITABLE,
-    MirrorBranch,
     TopicState,
 )
-from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
 async def failover(
@@ -87,12 +88,15 @@ async def failover(
         raise ValueError(f"skip must be from 0 to {plans.MAX_SKIP}, not {skip}")
 
     async def attempt() -> Report:
-        selected = plans.select_topics(link, await topics_of_link(destination, link), topics)
-        mirrors, report = plans.plan_failover(selected)
+        of_link = await topics_of_link(destination, link)
+        mirrors, report = plans.plan_failover(plans.select_topics(link, of_link, topics))
         if mirrors:
             state = await stored_state(destination, link)
-            report.warnings += losses.failover_warnings(state, mirrors, is_whole_link=not topics)
-            report.warnings += await failover_warnings(destination, mirrors, state)
+            # Groups can have read the mirrors since the link last compared them.
+            compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
+            compared += await _groups_ahead(destination, mirrors, state)
+            report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))
+            report.add(await kafka_failover_findings(destination, mirrors, state))
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report
@@ -103,13 +107,11 @@ async def failover(
     )
 
 
-class _Plan(NamedTuple):
-    """The plan for making one mirror partition writable. `branch` says where its log diverges from the
-    source's.
-    """
-
-    change: PartitionChange
-    branch: MirrorBranch
+async def _groups_ahead(destination: Client, mirrors: Sequence[TopicInfo], state: LinkState) -> list[Finding]:
+    points = filter(None, map(state.point_of, mirrors))
+    point = RestorePoint(groups=[each for stored in points for each in stored.point.groups])
+    found = of_groups(point, point, await read_groups(destination, point), group_offsets_in(point))
+    return [each for each in found if each.kind is codes.GROUP_AHEAD]
 
 
 class Promotion:
@@ -144,7 +146,7 @@ class Promotion:
         if uncut := self._uncut(mirrors):
             state = await self._checked_state(uncut)
             ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
-            await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()}, saves=False)
+            await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()})
             await self._move_groups(uncut, state, dry_run=True)
 
     async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
@@ -182,12 +184,13 @@ class Promotion:
         Returns the metadata changes that truncate the mirrors and put them into `next_state`.
         """
         # Callers pass TOPIC_WRITABLE only if there is nothing to truncate and no open transaction.
-        planned = await self._plan(promoting, state, await self._log_ends(promoting), saves=True)
+        planned = await self._plan(promoting, state, await self._log_ends(promoting))
+        await save_tails(self._client, "failover", promoting, planned)
         await self._move_groups(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
             for each in plans.partitions_in([topic]):
-                partition, branch = planned[each]
+                partition, branch = planned[each].change, planned[each].branch
                 change.branches.append(branch)
                 if partition.kept_offset < partition.end_offset:
                     change.cuts.add(partition=each.partition, offset=branch.offset, kind=CUT_TAIL)
@@ -201,21 +204,13 @@ class Promotion:
         await offsets_of(self._client, plans.partitions_in(promoted), "latest")
 
     def _uncut(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
-        if cut := [each.name for each in mirrors if plans.is_cut(each)]:
-            self._report.warnings.append(
-                f"an interrupted failover has already truncated {listed(cut)} and set the groups' offsets; "
-                f"any records that it removed are in the .diverged topics"
-            )
+        self._report.add(codes.ALREADY_CUT(topic=each.name) for each in mirrors if plans.is_cut(each))
         return [each for each in mirrors if not plans.is_cut(each)]
 
     async def _checked_state(self, mirrors: Sequence[TopicInfo]) -> LinkState:
         state = await stored_state(self._client, self._link)
         if not self._keep_all and not any(map(state.point_of, mirrors)):
-            raise MirrorOperationError(
-                f"link {self._link} has stored no restore point for {listed(each.name for each in mirrors)}, "
-                "so the copy is incomplete and may be inconsistent across partitions",
-                advice="Nothing was changed. To use whatever has been copied, add --keep-all.",
-            )
+            refuse(codes.POINT_MISSING(topic=each.name) for each in mirrors)
         return state
 
     async def _log_ends(self, promoting: Sequence[TopicInfo]) -> dict[TopicPartition, tuple[int, int]]:
@@ -233,62 +228,30 @@ class Promotion:
             return await for_each(self._client, partitions, partial(ends, appends))
 
     async def _plan(
-        self,
-        mirrors: Sequence[TopicInfo],
-        state: LinkState,
-        ends: Mapping[TopicPartition, tuple[int, int]],
-        *,
-        saves: bool,
-    ) -> dict[TopicPartition, _Plan]:
-        """Decide where to truncate each partition. With `saves`, also copy the committed records that would
-        be lost to `<topic>.diverged`.
-        """
+        self, mirrors: Sequence[TopicInfo], state: LinkState, ends: Mapping[TopicPartition, tuple[int, int]]
+    ) -> dict[TopicPartition, PromotionPlan]:
+        """Read what follows the restore point in each partition, and report where it is to be truncated."""
         partitions = plans.partitions_in(mirrors)
         checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
-        points = {
-            each: plans.point_to_keep(state.point_of(topic), topic, each.partition)
-            for each, topic in partitions.items()
-        }
-        self._describe_points(mirrors, state, points, ends)
 
-        async def plan(each: TopicPartition) -> _Plan:
-            topic, (stable, end), saved = partitions[each], ends[each], 0
+        async def read(each: TopicPartition) -> MirrorLog:
+            (stable, end), stored = ends[each], state.point_of(partitions[each])
+            point, tail = plans.point_to_keep(stored, partitions[each], each.partition), Tail(end)
             # Kafka's batches are all copied as compacted ones, and its restore points ignore transactions.
-            point = None if self._keep_all or plans.is_from_kafka(state.point_of(topic)) else points[each]
-            kept = end if point is None else await _first_lost(logs, each, point.end_offset, end)
-            if point is not None and kept < end:
-                stable = min(point.stable_offset, kept)
-                tail = await find_tail(logs, each, kept, end, stable_offset=stable)
-                saved = tail.records
-                if saves:
-                    await writer.save(each, tail, end, label=plans.cut_label("failover", topic))
-            epoch = epoch_at(checkpoints[each], kept - 1)
-            branch = MirrorBranch(
-                partition=each.partition, offset=kept, source_epoch=epoch, stable_offset=stable
-            )
-            return _Plan(PartitionChange(each, end, kept, saved), branch)
+            kept = end
+            if point is not None and not self._keep_all and not plans.is_from_kafka(stored):
+                kept = await _first_lost(logs, each, point.end_offset, end)
+                tail = await find_tail(logs, each, kept, end, stable_offset=min(point.stable_offset, kept))
+            return MirrorLog(each, stable, end, checkpoints[each], point, kept, tail)
 
-        async with aclosing(LogReader(self._client)) as logs, DivergedWriter(logs) as writer:
-            planned = await for_each(self._client, partitions, plan)
-        self._report.partitions = [each.change for each in planned.values()]
-        return planned
-
-    def _describe_points(
-        self,
-        mirrors: Sequence[TopicInfo],
-        state: LinkState,
-        points: Mapping[TopicPartition, PartitionPoint | None],
-        ends: Mapping[TopicPartition, tuple[int, int]],
-    ) -> None:
+        async with aclosing(LogReader(self._client)) as logs:
+            found = await for_each(self._client, partitions, read)
+        planned = {each: plan_promotion(log) for each, log in found.items()}
         times_ms = [stored.point.time_ms for stored in map(state.point_of, mirrors) if stored is not None]
         self._report.point_time_ms = min(times_ms, default=None)
-        if short := [
-            each for each, point in points.items() if point is None or ends[each][1] < point.end_offset
-        ]:
-            self._report.warnings.append(
-                f"the restore point does not cover {listed(short)}: everything that was copied is kept, but "
-                f"records may be missing there and transactions incomplete"
-            )
+        self._report.partitions = [each.change for each in planned.values()]
+        self._report.add(each for plan in planned.values() for each in plan.findings)
+        return planned
 
     async def _move_groups(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
@@ -339,10 +302,8 @@ class Promotion:
         # The link may have been stopped before it passed on the source's deletions.
         appender.set_limits(log_start_offset=offset)
         if not await reaches_log_start(self._client, appender, offset):
-            self._report.warnings.append(
-                f"{partition} still has records below offset {offset}, which the source had deleted; "
-                "remove them with `streamctl records delete`"
-            )
+            topic, number = partition
+            self._report.add([codes.DELETION_FAILED(topic=topic, partition=number, offset=offset)])
 
     async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
         """Abort the open transactions in the just-truncated topics `cut`, and return the final log end
@@ -360,10 +321,9 @@ class Promotion:
         async def close(appends: MirrorAppends, each: TopicPartition) -> int:
             topic = partitions[each]
             with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
-                if appender.end_offset < branches[each]:
-                    self._report.warnings.append(
-                        f"{each} was compacted beyond the truncation offset, and now ends at offset "
-                        f"{appender.end_offset}"
+                if lost := range(appender.end_offset, branches[each]):
+                    self._report.add(
+                        [codes.CUT_COMPACTED(topic=each.topic, partition=each.partition, offsets=lost)]
                     )
                 if appender.stored.last_stable_offset < appender.end_offset:
                     await appender.abort_open_transactions()

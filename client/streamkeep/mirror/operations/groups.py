@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from streamkeep.client import Client
+from streamkeep.mirror import codes
+from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.group_offsets import CopiedGroups, commit_groups
 from streamkeep.mirror.moved_groups import CopiedOffsets
-from streamkeep.mirror.operations import losses
-from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
-from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.mirror.operations.plans import Report, refuse
 from streamkeep.mirror.state import LinkState
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError
+from streamkeep_common.findings import Finding, Severity
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
@@ -38,24 +39,33 @@ async def move_groups(
     for error in copied.failed.values():
         if error.retriable or isinstance(error, StaleMirrorVersionError):
             raise error
-    failures = [
-        f"the offsets of group {name} could not be set: {error.message}"
-        for name, error in sorted(copied.failed.items())
-    ]
+    failures = [codes.GROUP_NOT_SET(group=name, why=it.message) for name, it in sorted(copied.failed.items())]
     if is_exact:
-        if failures:
-            raise MirrorOperationError(
-                failures[0], advice="Correct that in the destination, or add the group to `exclude_groups`."
-            )
+        refuse(codes.rated(failures, Severity.ERROR, {codes.GROUP_NOT_SET}))
         await _check_active(client, copied, points, mirrors)
-    report.warnings += [
-        *failures,
-        *losses.moved_group_warnings(copied),
-        *losses.queue_warnings(copied, points, by_name),
+    # The comparison cannot know that a group which is ahead will be moved back.
+    report.details = [
+        it for it in report.details if it.kind != codes.GROUP_AHEAD or it.group not in copied.rewound
     ]
+    report.add([*failures, *_of_outcome(copied, points, by_name)])
     groups = {group.group for point in points for group in point.groups}
     report.groups = sorted(groups.difference(copied.active, copied.failed))
     report.active_groups = copied.active
+
+
+def _of_outcome(
+    copied: CopiedGroups, points: Sequence[RestorePoint], moved: Collection[str]
+) -> Iterator[Finding]:
+    for kind, groups in (
+        (codes.GROUP_ACTIVE, copied.active),
+        (codes.GROUP_REWOUND, copied.rewound),
+        (codes.QUEUE_PARTIAL, copied.partial_queues),
+        (codes.QUEUE_KEPT, copied.kept_queues),
+    ):
+        yield from (kind(group=each) for each in sorted(groups))
+    for each in (group for point in points for group in point.groups if group.queue_state.dead_letters_id):
+        if each.queue.dead_letters not in moved:
+            yield codes.DEAD_LETTERS_APART(topic=each.queue.dead_letters, group=each.group)
 
 
 async def _check_active(
@@ -74,9 +84,8 @@ async def _check_active(
         read = {topic.topic_id for member in members for topic in (*member.assigned, *member.target)}
         if not read >= {ids[each.topic] for each in group.topics if each.topic in ids}:
             blocked.add(group.group)
-    if blocked:
-        raise MirrorOperationError(
-            f"these groups have members in the destination cluster, so their offsets cannot be set: "
-            f"{listed(blocked)}",
-            advice="Stop their consumers there, and run the switchover again.",
+    refuse(
+        codes.rated(
+            (codes.GROUP_BLOCKED(group=it) for it in sorted(blocked)), Severity.ERROR, {codes.GROUP_BLOCKED}
         )
+    )

@@ -4,15 +4,18 @@ module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from streamkeep.mirror import codes
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.points import partitions_of, point_of_partition
+from streamkeep.mirror.points import partitions_in, partitions_of, point_of_partition
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.findings import Finding, Severity, listed, merged, messages
+from streamkeep_common.image.access import acl_from_record
 from streamkeep_common.mirroring import MIRROR_STATES, state_name
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -25,11 +28,15 @@ from streamkeep_proto.v1.metadata_pb2 import (
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
 
+__all__ = ["listed", "partitions_in"]
+
 DEFAULT_SKIP: Final = 10_000_000
 """How many offsets a failover skips, so that new records do not reuse the offsets of lost ones."""
 MAX_SKIP: Final = 2**32
+ACLS_BEHIND_MS: Final = 5_000
+"""How much older than the restore point the copied ACLs can be while the link keeps up."""
 
-_NAMES_SHOWN: Final = 5
+_CONNECT_OFFSETS: Final = "__connect_offsets"
 
 Positions = dict[tuple[str, int], int]
 """A topic's committed offsets, keyed by group name and partition number. The entries with the group name ""
@@ -43,6 +50,17 @@ class MirrorOperationError(StreamkeepError):
     """
 
     advice = "`streamctl mirror status` shows the state of the link's topics."
+    details: Sequence[Finding] = ()
+    """The findings that are the reason, if any."""
+
+
+def refuse(findings: Iterable[Finding]) -> None:
+    """Raise MirrorOperationError if any of the findings is an error."""
+    if errors := [each for each in findings if each.severity is Severity.ERROR]:
+        reasons = "; ".join(f"{text} [{kind.code}]" for kind, text in merged(errors))
+        error = MirrorOperationError(reasons, advice=errors[0].kind.advice)
+        error.details = errors
+        raise error
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,25 +101,18 @@ class Report:
     pause_ms: int | None = None
     """For a switchover, how long neither cluster accepted writes."""
     warnings: list[str] = field(default_factory=list)
+    """The messages of the `details` that are more than notices."""
+    details: list[Finding] = field(default_factory=list)
+
+    def add(self, findings: Iterable[Finding]) -> None:
+        """Add findings. Each replaces an earlier one with its code and subject, as after a retry."""
+        self.details = list({codes.subject_of(each): each for each in (*self.details, *findings)}.values())
+        self.warnings = messages(self.details, Severity.WARNING, Severity.ERROR)
 
     @property
     def saved_records(self) -> int:
         """The total number of committed records that are copied to `<topic>.diverged` before truncation."""
         return sum(each.saved_records for each in self.partitions)
-
-
-def listed(names: Iterable[object]) -> str:
-    """Format names for a message, sorted and limited to five, as in "a, b, c, d, e and 3 more"."""
-    texts = sorted(map(str, names))
-    more = len(texts) - _NAMES_SHOWN
-    return ", ".join(texts[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
-
-
-def partitions_in(topics: Iterable[TopicInfo]) -> dict[TopicPartition, TopicInfo]:
-    """Return every partition of these topics, each with its topic's description."""
-    return {
-        TopicPartition(topic.name, each.partition): topic for topic in topics for each in topic.partitions
-    }
 
 
 def change_to(state: TopicState.ValueType, topic: TopicInfo) -> MirrorChange:
@@ -158,10 +169,10 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
     """Raise MirrorOperationError unless `mirror` was copied from `source`, a topic of the other cluster."""
     origin_id = source.mirror.origin_id or source.topic_id
     if (origin_id, source.topic_id) != (mirror.mirror.origin_id, mirror.mirror.peer_topic_id):
-        raise other_topic_error(source.name)
+        raise _other_topic_error(source.name)
 
 
-def other_topic_error(name: str) -> MirrorOperationError:
+def _other_topic_error(name: str) -> MirrorOperationError:
     """Return the error for a source topic that has the name of a mirror, but was not copied to it."""
     return MirrorOperationError(
         f"topic {name} of the source cluster is not the topic that the destination has copied",
@@ -182,14 +193,17 @@ def plan_failback(
     report, pairs = Report(), []
     for topic in promoted:
         if (source := sources.get(topic.name)) is None:
-            report.warnings.append(f"the source has no topic {topic.name}; the reversed link will create it")
+            report.add([codes.TOPIC_CREATED(topic=topic.name)])
         elif source.mirror.state in MIRROR_STATES:
             report.unchanged_topics.append(topic.name)
         else:
             check_may_demote(source, topic)
             pairs.append((source, topic))
-    if is_whole_link and (uncopied := uncopied_topics(sources, promoted)):
-        report.warnings.append(f"{listed(uncopied)} never reached the destination, and will stay writable")
+    if is_whole_link:
+        stay = sources.keys() - {each.name for each in promoted}
+        report.add(
+            codes.TOPIC_STAYS(topic=it) for it in sorted(stay) if sources[it].mirror.state == TOPIC_WRITABLE
+        )
     return pairs, report
 
 
@@ -221,14 +235,6 @@ def plan_keeping_source(
             _check_joinable(topic, source)
             pairs.append((topic, source))
     return pairs, report
-
-
-def uncopied_topics(sources: Mapping[str, TopicInfo], mirrors: Iterable[TopicInfo]) -> list[str]:
-    """Return the names of the topics in `sources` that were never mirrored: they have no copy in `mirrors`,
-    and their metadata names no mirror link.
-    """
-    names = {each.name for each in mirrors}
-    return [name for name, each in sources.items() if name not in names and not each.mirror.link]
 
 
 def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Report]:
@@ -272,7 +278,7 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
 def _check_joinable(old: TopicInfo, live: TopicInfo) -> None:
     """Raise MirrorOperationError unless `old` can become a mirror of `live`, a topic of the other cluster."""
     if not has_left(live, old) and not has_left(old, live):
-        raise other_topic_error(old.name)
+        raise _other_topic_error(old.name)
     if len(old.partitions) > len(live.partitions):
         raise MirrorOperationError(
             f"topic {old.name} has {len(old.partitions)} partitions in the cluster that would become the "
@@ -358,6 +364,51 @@ def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicI
             check_promoted(source, mirror)
         moving.append(mirror)
     return moving
+
+
+def judge_switchover(
+    findings: Iterable[Finding], compared: Collection[str], moving: Collection[str]
+) -> list[Finding]:
+    """Return the findings as the warnings of a switchover of the topics `moving`. Raises MirrorOperationError
+    if it would lose something. The mirrors in `compared` may include some that the link has only just made.
+    """
+    # These are in no way made worse by the switchover.
+    findings = codes.rated(findings, Severity.WARNING, {codes.TOPIC_MISSING, codes.SOURCE_GROWING})
+    new = sorted(set(compared).difference(moving))
+    findings += (codes.TOPIC_NOT_COPIED(topic=each, why="it is newer than this command") for each in new)
+    # A switchover reads the groups from the source itself, so it does not matter which the link can see.
+    findings = [each for each in findings if (each.kind, each.item) != (codes.GROUPS_HIDDEN, codes.LINK_USER)]
+    refuse(findings)
+    return findings
+
+
+def failover_findings(
+    compared: Iterable[Finding], state: LinkState, mirrors: Collection[TopicInfo]
+) -> Iterator[Finding]:
+    """Yield each way in which a failover of `mirrors` loses more than the link's lag says, given the link's
+    last comparison. A failover cannot wait for anything, so it goes on even after an error.
+    """
+    compared = [each for each in compared if each.kind not in codes.SETTLED_BY_A_MOVE]
+    yield from compared
+    stopped = {
+        each.topic for each in compared if each.kind in (codes.TOPIC_STOPPED, codes.SCHEMAS_NOT_COPIED)
+    }
+    asked_ms = {each.name: point.asked_ms for each in mirrors if (point := state.point_of(each)) is not None}
+    newest_ms = max(asked_ms.values(), default=0)
+    for name in (each for each in asked_ms if asked_ms[each] < newest_ms and each not in stopped):
+        yield codes.POINT_OLDER(topic=name)
+    if state.status.HasField("acls_ms"):
+        yield from (codes.ACL_EXTRA(item=acl_from_record(each)) for each in state.acls.extra)
+    is_behind = state.status.HasField("acls_ms") and state.status.acls_ms < newest_ms - ACLS_BEHIND_MS
+    if is_behind or (state.acls.acls and not asked_ms):
+        yield codes.ACLS_BEHIND()
+    if any(each.name == _CONNECT_OFFSETS for each in mirrors):
+        yield codes.CONNECTORS_RESUME()
+
+
+def check_inactive(active: Collection[str]) -> None:
+    """Raise MirrorOperationError if any groups still have members in the source."""
+    refuse(codes.GROUP_IN_USE(group=each) for each in active)
 
 
 def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:

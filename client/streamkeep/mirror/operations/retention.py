@@ -6,29 +6,32 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from streamkeep.client import Client
-from streamkeep.mirror.kafka.retention import UNLIMITED, Copy, Losses, losses_of
-from streamkeep.mirror.operations.plans import listed, partitions_in
-from streamkeep.mirror.operations.steps import admin_of, offsets_of
+from streamkeep.mirror import codes
+from streamkeep.mirror.catalog import admin_of, offsets_of
+from streamkeep.mirror.kafka.retention import UNLIMITED, Copy, losses_of
+from streamkeep.mirror.planning import is_compacted, settings_in
+from streamkeep.mirror.points import partitions_in
 from streamkeep.mirror.state import LinkState
 from streamkeep.offsets import AtTime
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
-from streamkeep_common.settings.topic import COMPACT, DELETE
+from streamkeep_common.findings import Finding
+from streamkeep_common.settings.topic import DELETE
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
 async def retention_losses(
     destination: Client, mirrors: Sequence[TopicInfo], points: Iterable[RestorePoint]
-) -> Losses:
+) -> list[Finding]:
     """Return what retention would delete after a promotion. `points` have the groups' offsets in Kafka."""
-    limited = partitions_in(each for each in mirrors if DELETE in setting_of(each, "cleanup_policy"))
+    limited = partitions_in(each for each in mirrors if DELETE in settings_in(each)["cleanup_policy"])
     group_offsets: defaultdict[TopicPartition, dict[str, int]] = defaultdict(dict)
     for group in (group for point in points for group in point.groups):
         for topic in group.topics:
             for each in topic.partitions:
                 group_offsets[TopicPartition(topic.topic, each.partition)][group.group] = each.offset
-    limits = {each: int(setting_of(topic, "retention_bytes")) for each, topic in limited.items()}
+    limits = {each: int(settings_in(topic)["retention_bytes"]) for each, topic in limited.items()}
     sizes = await _sizes(destination, {each: limited[each] for each in limits if limits[each] != UNLIMITED})
     expired = await _expired(destination, limited)
     return losses_of(
@@ -39,29 +42,16 @@ async def retention_losses(
     )
 
 
-async def failover_warnings(destination: Client, mirrors: Sequence[TopicInfo], state: LinkState) -> list[str]:
-    """Return the warnings for a failover of those `mirrors` whose source is Kafka."""
+async def kafka_failover_findings(
+    destination: Client, mirrors: Sequence[TopicInfo], state: LinkState
+) -> list[Finding]:
+    """Return the findings for a failover of those `mirrors` whose source is Kafka."""
     stored = {each.name: point for each in mirrors if (point := state.point_of(each)) and point.is_from_kafka}
     if not (mirrors := [each for each in mirrors if each.name in stored]):
         return []
     losses = await retention_losses(destination, mirrors, [each.point for each in stored.values()])
-    warnings = [
-        f"{each}, so retention will delete records unless you raise it at once" for each in losses.refusals
-    ]
-    if compacted := [each.name for each in mirrors if is_compacted(each)]:
-        warnings.append(
-            f"{listed(compacted)} may still have keys that Kafka deleted, if the link ever lagged by more "
-            "than delete.retention.ms"
-        )
-    return warnings + losses.warnings
-
-
-def is_compacted(topic: TopicInfo) -> bool:
-    return COMPACT in setting_of(topic, "cleanup_policy")
-
-
-def setting_of(topic: TopicInfo, name: str) -> str:
-    return next(each.value for each in topic.settings if each.name == name)
+    compacted = (each for each in mirrors if is_compacted(settings_in(each)))
+    return [*losses, *(codes.TOMBSTONES_UNKNOWN(topic=each.name) for each in compacted)]
 
 
 async def _sizes(client: Client, partitions: dict[TopicPartition, TopicInfo]) -> dict[TopicPartition, int]:
@@ -81,7 +71,7 @@ async def _expired(
     client: Client, partitions: dict[TopicPartition, TopicInfo]
 ) -> dict[TopicPartition, range]:
     """Return the offsets of each partition's first records that are older than its `retention_ms`."""
-    ages = {each: int(setting_of(topic, "retention_ms")) for each, topic in partitions.items()}
+    ages = {each: int(settings_in(topic)["retention_ms"]) for each, topic in partitions.items()}
     now_ms = client.clock.now_ms()
     cutoffs = {each: AtTime(max(0, now_ms - age)) for each, age in ages.items() if age != UNLIMITED}
     firsts, ends = await offsets_of(client, cutoffs, AtTime(0)), await offsets_of(client, cutoffs, "latest")

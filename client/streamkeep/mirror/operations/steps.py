@@ -4,32 +4,36 @@ writes and waiting for mirrors to catch up.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Final, Self, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing, suppress
+from typing import Final, Self
 
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
+from streamkeep.mirror import codes
 from streamkeep.mirror.appending import Appender
-from streamkeep.mirror.catalog import describe_topics
-from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, ends_of, listed, partitions_in
+from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
+from streamkeep.mirror.diverged import DivergedWriter, LogReader
+from streamkeep.mirror.operations.plans import (
+    MirrorOperationError,
+    change_to,
+    cut_label,
+    ends_of,
+    partitions_in,
+    refuse,
+)
+from streamkeep.mirror.operations.truncation import DemotionPlan, PromotionPlan
 from streamkeep.mirror.state import LinkState, read_state, state_name
-from streamkeep.offsets import Isolation, OffsetQuestion
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     StaleMirrorVersionError,
-    StreamkeepError,
     TimedOutError,
     TopicExistsError,
-    UnknownGroupError,
     UnknownTopicError,
 )
-from streamkeep_common.retry import RetryPolicy, call_with_retries, is_retriable
-from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_common.findings import Finding, listed
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_WRITABLE
 
@@ -39,69 +43,15 @@ are then aborted.
 """
 POLL_S: Final = 0.05
 LOG_START_WAIT_S: Final = 3.0
-LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 
 Progress = Callable[[str], None]
 """A callback that receives a progress message for the operator whenever an operation begins a step."""
 
-T = TypeVar("T")
+__all__ = ["admin_of", "for_each", "offsets_of", "with_retries"]
 
 
 def silently(_message: str) -> None:
     """Discard a progress message."""
-
-
-def admin_of(client: Client) -> Admin:
-    """Return an admin that shares the client's connections and request timeout."""
-    return Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
-
-
-async def with_retries(
-    client: Client,
-    step: Callable[[], Awaitable[T]],
-    retriable: Callable[[BaseException], bool] = is_retriable,
-) -> T:
-    """Call `step` and return its result. After a retriable error, such as a leader change, call it again
-    until the client's request timeout has passed.
-    """
-    policy = RetryPolicy(first_wait_ms=20, max_wait_ms=500, budget_ms=round(client.request_timeout_s * 1_000))
-    return await call_with_retries(
-        step, clock=client.clock, rng=client.rng, policy=policy, retriable=retriable
-    )
-
-
-async def for_each(
-    client: Client,
-    partitions: Collection[TopicPartition],
-    step: Callable[[TopicPartition], Awaitable[T]],
-    *,
-    at_once: int = 50,
-) -> dict[TopicPartition, T]:
-    """Run a step for many partitions concurrently, with retries. The first failure cancels the others."""
-    slots = asyncio.Semaphore(at_once)
-
-    async def run(partition: TopicPartition) -> T:
-        async with slots:
-            return await with_retries(client, partial(step, partition))
-
-    tasks = [start_task(run(each)) for each in partitions]
-    try:
-        return dict(zip(partitions, await asyncio.gather(*tasks), strict=True))
-    finally:
-        await cancel_and_wait(*tasks)
-
-
-async def offsets_of(
-    client: Client,
-    partitions: Iterable[TopicPartition],
-    question: OffsetQuestion,
-    isolation: Isolation = "read_uncommitted",
-) -> dict[TopicPartition, int]:
-    """Look up one kind of offset, such as "earliest" or "latest", in each partition. If any lookup fails,
-    raise the first error.
-    """
-    found = await admin_of(client).list_offsets(dict.fromkeys(partitions, question), isolation=isolation)
-    return {each: answer.offset for each, answer in found.values_or_raise().items()}
 
 
 async def reaches_log_start(client: Client, appender: Appender, offset: int) -> bool:
@@ -117,6 +67,22 @@ async def reaches_log_start(client: Client, appender: Appender, offset: int) -> 
         await client.clock.sleep(POLL_S)
         appender.set_limits(log_start_offset=offset)
     return True
+
+
+async def save_tails(
+    client: Client,
+    operation: str,
+    topics: Iterable[TopicInfo],
+    planned: Mapping[TopicPartition, PromotionPlan | DemotionPlan],
+) -> None:
+    """Copy the committed records that the planned truncations remove to `<topic>.diverged`."""
+    labels = {each.name: cut_label(operation, each) for each in topics}
+
+    async def save(each: TopicPartition) -> None:
+        await writer.save(each, planned[each].tail, planned[each].change.end_offset, label=labels[each.topic])
+
+    async with aclosing(LogReader(client)) as logs, DivergedWriter(logs) as writer:
+        await for_each(client, [each for each, plan in planned.items() if plan.tail.records], save)
 
 
 async def namesakes(client: Client, topics: Iterable[TopicInfo]) -> dict[str, TopicInfo]:
@@ -173,14 +139,12 @@ async def check_may_change(client: Client, topics: Sequence[TopicInfo], link: st
             await admin_of(client).create_topic(state_name(link), partitions=1, validate_only=True)
 
 
-async def open_transaction_warnings(client: Client, topics: Iterable[TopicInfo]) -> list[str]:
-    """Return a dry run's warning about the transactions that `end_transactions` may have to abort."""
-    if partitions := await _with_open_transactions(client, list(partitions_in(topics))):
-        return [
-            f"the transactions that are open in {listed(partitions)} are aborted unless they end "
-            f"within {TRANSACTION_WAIT_S:g} s"
-        ]
-    return []
+async def open_transactions(client: Client, topics: Iterable[TopicInfo]) -> list[Finding]:
+    """Return a dry run's findings about the transactions that `end_transactions` may have to abort."""
+    return [
+        codes.TRANSACTIONS_OPEN(topic=topic, partition=number, seconds=f"{TRANSACTION_WAIT_S:g}")
+        for topic, number in await _with_open_transactions(client, list(partitions_in(topics)))
+    ]
 
 
 async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: Client) -> list[TopicInfo]:
@@ -198,9 +162,9 @@ async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: C
     return [frozen.get(each.name, each) for each in topics]
 
 
-async def end_transactions(client: Client, frozen: Iterable[TopicInfo], progress: Progress) -> list[str]:
-    """Wait until these topics, which no longer accept writes, have no open transaction. Returns the ids of
-    the transactions that had to be aborted.
+async def end_transactions(client: Client, frozen: Iterable[TopicInfo], progress: Progress) -> list[Finding]:
+    """Wait until these topics, which no longer accept writes, have no open transaction. Returns findings
+    about those that had to be aborted.
     """
     clock, partitions = client.clock, list(partitions_in(frozen))
     began_s, is_announced = clock.monotonic(), False
@@ -218,7 +182,7 @@ async def end_transactions(client: Client, frozen: Iterable[TopicInfo], progress
             progress(f"waiting up to {TRANSACTION_WAIT_S:g} s for open transactions in {listed(partitions)}")
             is_announced = True
         await clock.sleep(POLL_S * (4 if is_announced else 1))
-    return list(aborted)
+    return [codes.TRANSACTIONS_ABORTED(item=each) for each in aborted]
 
 
 async def _with_open_transactions(client: Client, partitions: list[TopicPartition]) -> list[TopicPartition]:
@@ -236,17 +200,6 @@ async def _abort_transactions(admin: Admin, partitions: list[TopicPartition]) ->
         elif each.transactional_id and await admin.abort_transaction(each.transactional_id):
             aborted.append(each.transactional_id)
     return aborted
-
-
-async def groups_with_members(client: Client, groups: Collection[str]) -> list[str]:
-    """Return those of the groups that have members in the cluster."""
-    described = await admin_of(client).describe_groups(groups)
-    for error in described.failed.values():
-        if not isinstance(error, UnknownGroupError):
-            raise error
-    return [
-        name for name, each in described.items() if not isinstance(each, StreamkeepError) and each.members
-    ]
 
 
 async def stored_state(client: Client, link: str) -> LinkState:
@@ -277,7 +230,10 @@ class StoredPoints:
     async def read(self) -> None:
         """Read any new records of the mirror link's state topic into `self.state`."""
         if not self._loader.partition_count:
-            await self._loader.assign({TopicPartition(state_name(self._link), 0): None})
+            try:
+                await self._loader.assign({TopicPartition(state_name(self._link), 0): None})
+            except UnknownTopicError:  # The link has never run, which the comparison shows.
+                return
         await self._loader.catch_up(wait=False)
 
     async def wait(
@@ -290,11 +246,8 @@ class StoredPoints:
         await self.read()
         while behind := [each.name for each in mirrors if is_behind(each)]:
             if self._clock.monotonic() > deadline_s:
-                raise MirrorOperationError(
-                    f"link {self._link} is not running, or did not catch up with {listed(behind)} within "
-                    f"{timeout_s:g} s",
-                    advice=LINK_ADVICE,
-                )
+                seconds = f"{timeout_s:g}"
+                refuse([codes.LINK_BEHIND(topic=each, link=self._link, seconds=seconds) for each in behind])
             await self._clock.sleep(POLL_S)
             await self.read()
 

@@ -14,18 +14,21 @@ other cluster's topics. The racing command expects the old version, and so it fa
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from typing import Final
 
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import describe_topics, topics_of_link
+from streamkeep.mirror import codes
+from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link
+from streamkeep.mirror.cluster_source import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
+from streamkeep.mirror.comparison.gathering import selected_groups
+from streamkeep.mirror.comparison.records import last_batch_differences
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.operations import losses, plans, readiness
+from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.failback import Demotion
 from streamkeep.mirror.operations.failover import Promotion
-from streamkeep.mirror.operations.plans import MirrorOperationError, Report, change_to, listed
+from streamkeep.mirror.operations.plans import MirrorOperationError, Report, change_to
 from streamkeep.mirror.operations.steps import (
-    LINK_ADVICE,
     Progress,
     StoredPoints,
     apply,
@@ -33,17 +36,16 @@ from streamkeep.mirror.operations.steps import (
     end_transactions,
     freeze,
     namesakes,
-    offsets_of,
-    open_transaction_warnings,
+    open_transactions,
     silently,
     with_retries,
 )
+from streamkeep.mirror.operations.survey import Survey, unselected_groups
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
-MAX_LAG_S: Final = 10.0
-"""A switchover begins only if the link can copy the source's current records within this time."""
 CATCH_UP_S: Final = 30.0
 """How long the link may take to copy the last records after the source's topics have stopped accepting
 writes.
@@ -75,20 +77,17 @@ async def switchover(
         moving = plans.plan_switchover(old, selected)
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
-        uncopied = [each for each in plans.uncopied_topics(old, selected) if not config.is_optional(each)]
-        if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
-            raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
-        if moving and not topics:
-            report.warnings += losses.missing_topic_warnings(config, {*old, *names})
-            report.warnings += losses.optional_topic_warnings(filter(config.is_optional, old.keys() - names))
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
-            move = _Move(config, source, destination, report, progress)
-            await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
+            async with (
+                aclosing(ClusterSource(source, config, queue_state_bytes=WHOLE_QUEUE_BYTES)) as reading,
+                StoredPoints(destination, config.name) as stored,
+            ):
+                move = _Move(Survey(config, reading, destination, stored, topics), source, report, progress)
+                await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
         if promoted := [each for each in moving if not dry_run or each not in mirrors]:
             await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)
 
     await with_retries(source, attempt)
-    report.warnings = list(dict.fromkeys(report.warnings))  # A retry repeats its warnings.
     return report
 
 
@@ -107,9 +106,11 @@ async def _demote(
     pairs = [(old[each.name], new[each.name]) for each in moved]
     for pair in pairs:
         plans.check_promoted(*pair)
-    # Only the warnings are shared. The demotion would overwrite the promotion's other results.
-    demoted = Report(warnings=report.warnings)
-    await Demotion(config, source, destination, pairs, demoted, progress=progress).run(dry_run=dry_run)
+    demoted = Report()  # The demotion would overwrite the promotion's results.
+    try:
+        await Demotion(config, source, destination, pairs, demoted, progress=progress).run(dry_run=dry_run)
+    finally:
+        report.add(demoted.details)
 
 
 class _Move:
@@ -117,31 +118,32 @@ class _Move:
     writable once every record has been copied.
     """
 
-    def __init__(
-        self, config: LinkConfig, source: Client, destination: Client, report: Report, progress: Progress
-    ) -> None:
-        self._config = config
+    def __init__(self, survey: Survey, source: Client, report: Report, progress: Progress) -> None:
+        self._survey = survey
+        self._config = survey.config
         self._source = source
-        self._destination = destination
+        self._destination = survey.destination
         self._report = report
         self._progress = progress
-        self._promotion = Promotion(destination, config.name, report, keep_all=True, is_exact=True)
+        self._promotion = Promotion(
+            survey.destination, survey.config.name, report, keep_all=True, is_exact=True
+        )
 
     async def run(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], *, dry_run: bool) -> None:
+        stored = self._survey.stored
         if not dry_run:
             mirrors = await resume_copying(self._destination, mirrors)
-        async with StoredPoints(self._destination, self._config.name) as stored:
-            if dry_run or any(each.mirror.state == TOPIC_WRITABLE for each in old):
-                await self._check_ready(old, mirrors, stored)
-            if dry_run:
-                self._report.warnings += await open_transaction_warnings(self._source, old)
-                await self._promotion.plan(mirrors)
-                return
-            self._progress("freezing the source's topics")
-            began_s = self._source.clock.monotonic()
-            frozen = await freeze(self._source, old, self._config.name, self._destination)
-            async with self._cancelling_on_refusal(frozen):
-                await self._wait_for_last_records(frozen, mirrors, stored)
+        if dry_run or any(each.mirror.state == TOPIC_WRITABLE for each in old):
+            await self._check_ready(old, mirrors)
+        if dry_run:
+            self._report.add(await open_transactions(self._source, old))
+            await self._promotion.plan(mirrors)
+            return
+        self._progress("freezing the source's topics")
+        began_s = self._source.clock.monotonic()
+        frozen = await freeze(self._source, old, self._config.name, self._destination)
+        async with self._cancelling_on_refusal(frozen):
+            await self._wait_for_last_records(frozen, mirrors)
         self._progress("making the destination's topics writable")
         # The link may have added or truncated partitions since the mirrors were described.
         promoting = await self._promotion.stop_copying(
@@ -164,54 +166,58 @@ class _Move:
         except (MirrorOperationError, AuthorizationFailedError) as error:
             names = [each.name for each in frozen]
             await cancel_switchover(self._config, self._source, self._destination, topics=names)
-            raise type(error)(
+            cancelled = type(error)(
                 f"{error.message}; the switchover was cancelled, and the source is writable again",
                 advice=error.advice,
-            ) from error
+            )
+            if isinstance(cancelled, MirrorOperationError) and isinstance(error, MirrorOperationError):
+                cancelled.details = error.details
+            raise cancelled from error
 
-    async def _check_ready(
-        self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
-    ) -> None:
+    async def _check_ready(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo]) -> None:
         """Make every check that could refuse the switchover later, before anything is changed."""
-        config, source, destination = self._config, self._source, self._destination
         self._progress("checking that the link is up to date")
-        await stored.read()
-        readiness.check_not_paused(mirrors, stored.state)
-        await check_may_change(source, old, config.name)
-        await check_may_change(destination, mirrors, config.name)
-        self._promotion.source_groups = groups = await readiness.final_groups(config, source, old)
-        if copying := [each for each in mirrors if each.mirror.state == TOPIC_MIRROR]:
-            await stored.wait_for_source(source, old, copying, MAX_LAG_S)
-            await self._check_whole(old, mirrors, stored)
-        current = list((await namesakes(destination, mirrors)).values())
-        await self._promotion.check_groups(current, stored.state)
-        self._report.warnings += await readiness.leftover_group_warnings(config, groups, destination, current)
+        await check_may_change(self._source, old, self._config.name)
+        await check_may_change(self._destination, mirrors, self._config.name)
+        self._promotion.source_groups = await self._final_groups(old)
+        await self._compare(old, final=None)
+        await self._promotion.check_groups(self._survey.mirrors, self._survey.stored.state)
 
-    async def _wait_for_last_records(
-        self, frozen: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
-    ) -> None:
-        if aborted := await end_transactions(self._source, frozen, self._progress):
-            self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
-        by_name = {each.name: each for each in frozen}
+    async def _wait_for_last_records(self, frozen: Sequence[TopicInfo], mirrors: Sequence[TopicInfo]) -> None:
+        self._report.add(await end_transactions(self._source, frozen, self._progress))
+        by_name, stored = {each.name: each for each in frozen}, self._survey.stored
 
         def is_behind(mirror: TopicInfo) -> bool:
             return not plans.has_ended_since(stored.state.point_of(mirror), by_name[mirror.name])
 
         await stored.wait(mirrors, is_behind, CATCH_UP_S)
-        await self._check_whole(frozen, mirrors, stored)
-        self._promotion.source_groups = await readiness.final_groups(self._config, self._source, frozen)
+        self._promotion.source_groups = final = await self._final_groups(frozen)
+        await self._compare(frozen, final=final)
 
-    async def _check_whole(
-        self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
-    ) -> None:
-        """Check that the mirrors and the ACLs are the source's, and warn of what the link leaves out."""
-        config, source, destination = self._config, self._source, self._destination
-        await readiness.check_last_batches(config, source, destination, mirrors, stored)
-        self._report.warnings += [
-            *await readiness.wait_for_acls(config, source, destination, stored),
-            *await readiness.unselected_group_warnings(config, source, old),
-            *losses.left_out_warnings(stored.state, mirrors),
-        ]
+    async def _compare(self, old: Sequence[TopicInfo], *, final: RestorePoint | None) -> None:
+        """Report how the clusters differ, or raise MirrorOperationError if the move would lose something."""
+        survey = self._survey
+        found = await survey.run(final=final, ignoring=codes.SETTLED_BY_A_MOVE)
+        found += await last_batch_differences(
+            survey.source, self._destination, survey.mirrors, survey.stored.state
+        )
+        found += await unselected_groups(self._config, self._source, old)
+        compared, moving = ([each.name for each in side] for side in (survey.mirrors, old))
+        self._report.add(plans.judge_switchover(found, compared, moving))
+
+    async def _final_groups(self, topics: Sequence[TopicInfo]) -> RestorePoint:
+        """Return a restore point of the source. Raises MirrorOperationError if a group has members."""
+        source, described = self._survey.source, [source_topic(each) for each in topics]
+        names = {each.group for each in self._survey.point.groups if self._config.selects_group(each.group)}
+        # A consumer's last commit precedes its leaving, so only a point after the check is final.
+        plans.check_inactive(await source.active_groups(names))
+        for _ in range(2):
+            point = selected_groups(self._config, await source.take_point(described))
+            if not (new := {each.group for each in point.groups} - names):
+                break
+            plans.check_inactive(await source.active_groups(new))
+            names |= new
+        return point
 
 
 async def resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
@@ -243,14 +249,11 @@ async def cancel_switchover(
     mirrors = [] if destination is None else list((await namesakes(destination, frozen)).values())
     plans.check_not_promoted(mirrors)
     if destination is None and frozen:
-        report.warnings.append(
-            "the destination was not asked, and may have become writable; keep clients away from it, and "
-            "if it returns like that, run a failback with --keep-source"
-        )
+        report.add([codes.DESTINATION_UNASKED()])
     if destination is not None and report.unchanged_topics:  # A forced cancellation may have preceded.
         halfway = await namesakes(destination, [selected[each] for each in report.unchanged_topics])
         if stuck := [each for each in halfway.values() if plans.is_halfway(each, config.name)]:
-            report.warnings.append(f"the promotion of {listed(each.name for each in stuck)} is given up")
+            report.add(codes.PROMOTION_GIVEN_UP(topic=each.name) for each in stuck)
             mirrors += stuck
     if not dry_run:
         if destination is None:

@@ -1,0 +1,221 @@
+"""Turns the facts about a link's two clusters into findings. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from streamkeep.mirror import codes, planning
+from streamkeep.mirror.comparison.facts import Facts, Groups, group_offsets_in
+from streamkeep.mirror.comparison.stored import stored_findings
+from streamkeep.mirror.planning import State, TopicPlan
+from streamkeep.mirror.points import first_offsets, left_out, partitions_of, voided_partitions
+from streamkeep.mirror.state import LinkState
+from streamkeep_common.authorization.terms import ANY_PRINCIPAL, CLUSTER, TRANSACTIONAL_ID, USER_PREFIX
+from streamkeep_common.findings import Finding
+from streamkeep_common.image.access import acl_from_record
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+_UNCOPIED = {
+    **dict.fromkeys((State.CREATING, State.MISSING, State.CONFLICT), codes.TOPIC_NOT_COPIED),
+    **dict.fromkeys((State.STOPPED, State.SOURCE_GONE, State.UNSELECTED, State.PAUSED), codes.TOPIC_STOPPED),
+}
+
+
+def compare(state: LinkState, topics: Mapping[str, TopicInfo], facts: Facts | None = None) -> list[Finding]:
+    """Return every way in which the destination, which has the link's `topics`, is not a copy of the source.
+
+    Without `facts`, as for a status or a failover, the source is not asked: what the link has stored in
+    `state` stands in for them.
+    """
+    mirrors = {name: each for name, each in topics.items() if each.mirror.state in MIRROR_STATES}
+    if facts is None:
+        states = {name: (it.state, it.detail) for name, it in planning.reported(state.status, topics).items()}
+        found = stored_findings(state, topics)
+    else:
+        states = {name: planning.state_in_status(each) for name, each in facts.plans.items()}
+        found = differences(state, facts)
+    for name, each in mirrors.items():
+        if state.control_of(each).is_paused and states[name][0] != State.PROMOTING:
+            states[name] = State.PAUSED, ""
+    of_topics = [each for name in sorted(states) for each in _of_topic(name, *states[name])]
+    return [*of_topics, *_of_points(state, list(mirrors.values())), *found]
+
+
+def differences(state: LinkState, facts: Facts) -> list[Finding]:
+    """Return the part of the comparison that needs the source, and which the link therefore stores."""
+    followed = group_offsets_in(*(each.point for each in state.points.values()))
+    return [
+        *(each for plan in facts.plans.values() for each in _of_settings(plan)),
+        *_of_logs(facts),
+        *_of_old_sources(facts),
+        *of_groups(facts.due, facts.latest, facts.groups, followed),
+        *_of_access(state, facts),
+    ]
+
+
+def lasting(found: Iterable[Finding], earlier: Iterable[Finding]) -> list[Finding]:
+    """Return `found` without the differences that are new since `earlier`, and that a link may yet remove."""
+    known = set(map(codes.subject_of, earlier))
+    return [each for each in found if each.kind not in codes.FOLLOWED or codes.subject_of(each) in known]
+
+
+def concerning(topics: Collection[str], findings: Iterable[Finding]) -> list[Finding]:
+    """Return the findings that matter to a command for only these topics, or all if none is given."""
+    return [
+        each
+        for each in findings
+        if not topics or each.topic in (None, *topics) or each.kind is codes.SCHEMAS_NOT_COPIED
+    ]
+
+
+def _of_topic(name: str, state: str, detail: str) -> Iterator[Finding]:
+    if detail == planning.MISSING_DETAIL:
+        yield codes.TOPIC_MISSING(topic=name)
+    elif state in _UNCOPIED:
+        kind = codes.SCHEMAS_NOT_COPIED if name == SCHEMAS_TOPIC else _UNCOPIED[State(state)]
+        yield kind(topic=name, why=f"{state}: {detail}" if detail else state)
+    elif state in (State.SOURCE_FROZEN, State.PROMOTING):
+        yield codes.MOVE_UNFINISHED(topic=name, state=state)
+    elif detail == planning.RECREATED_DETAIL:
+        yield codes.TOPIC_NOT_COPIED(topic=name, why=f"{state}: {detail}")
+    elif state in (State.PROMOTED, State.SOURCE_GROWING):
+        yield codes.TOPIC_PROMOTED(topic=name)
+
+
+def _of_points(state: LinkState, mirrors: Sequence[TopicInfo]) -> Iterator[Finding]:
+    points = [(each, point) for each in mirrors if (point := state.point_of(each)) is not None]
+    for mirror, point in points:
+        if point.is_from_mirror:
+            yield codes.SOURCE_IS_MIRROR(topic=mirror.name)
+        for number in voided_partitions(point, mirror):
+            yield codes.MIRROR_CUT(topic=mirror.name, partition=number)
+        for number, offsets in left_out(point, mirror).items():
+            yield codes.RECORDS_LEFT_OUT(topic=mirror.name, partition=number, offsets=offsets)
+    names = {each.name for each in mirrors}
+    for each in state.status.topics:
+        if each.topic in names and each.skipped_offsets:
+            yield codes.RECORDS_SKIPPED(topic=each.topic, number=f"{each.skipped_offsets:,}")
+    newest = max((point for _, point in points), key=lambda each: each.asked_ms, default=None)
+    if newest is not None and newest.point.hidden_groups:
+        yield codes.GROUPS_HIDDEN(item=codes.LINK_USER, number=newest.point.hidden_groups)
+
+
+def _of_settings(plan: TopicPlan) -> Iterator[Finding]:
+    if (pair := plan.pair) is None:
+        return
+    (source, mirror), name = pair, pair[0].name
+    if source.partitions != len(mirror.partitions):
+        yield codes.PARTITIONS_DIFFER(topic=name, theirs=source.partitions, ours=len(mirror.partitions))
+    ours, (changed, unset) = planning.settings_in(mirror), planning.setting_changes(source, mirror)
+    for setting, value in (changed | dict.fromkeys(unset, "its default")).items():
+        yield codes.SETTING_DIFFERS(topic=name, item=setting, theirs=value, ours=ours.get(setting))
+    yield from (codes.SETTING_UNMAPPED(topic=name, item=each) for each in source.unmapped_settings)
+    if source.settings.get("tier") == "on" and not planning.is_tiered(mirror):
+        yield codes.TIER_ENDS(topic=name)
+
+
+def _of_logs(facts: Facts) -> Iterator[Finding]:
+    due = dict(partitions_of(facts.due))
+    late = {name: first_offsets(it.mirror) for name, it in facts.plans.items() if it.mirror is not None}
+    for each, latest in partitions_of(facts.latest):
+        if (copied := facts.copied.get(each)) is None:
+            continue
+        first = max(facts.retained_from.get(each, copied.start), late[each.topic].get(each.partition, 0))
+        ranges = {
+            codes.RECORDS_MISSING: range(first, copied.start),
+            codes.RECORDS_EXTRA: range(latest.end_offset, copied.stop),
+        }
+        if (point := due.get(each)) is not None:
+            ranges[codes.RECORDS_BEHIND] = range(
+                max(copied.stop, latest.log_start_offset), point.stable_offset
+            )
+            ranges[codes.DELETION_BEHIND] = range(copied.start, min(point.log_start_offset, copied.stop))
+        for kind, offsets in ranges.items():
+            if offsets:
+                yield kind(topic=each.topic, partition=each.partition, offsets=offsets)
+
+
+def _of_old_sources(facts: Facts) -> Iterator[Finding]:
+    for topic in facts.old_sources.topics:
+        promoted = facts.plans[topic.topic].mirror
+        kept = {} if promoted is None else {it.partition: it.offset for it in promoted.mirror.branches}
+        for number, each in enumerate(topic.partitions):
+            if offsets := range(kept.get(number, 0), each.end_offset):
+                yield codes.SOURCE_GROWING(topic=topic.topic, partition=number, offsets=offsets)
+
+
+def of_groups(
+    due: RestorePoint, latest: RestorePoint, groups: Groups, followed: Collection[object]
+) -> Iterator[Finding]:
+    """Compare the source's groups with the destination's. `followed` are the offsets that the link commits:
+    only the group's own commit in the mirror can keep one of those ahead.
+    """
+    wanted, newest, named = group_offsets_in(due), group_offsets_in(latest), set()
+    for key in sorted(wanted.keys() & newest.keys()):
+        (group, (topic, number)), found = key, groups.offsets.get(key)
+        low, high = sorted((wanted[key], newest[key]))
+        if found is not None and low <= found <= high:
+            continue
+        named.add(group)
+        if is_ahead := found is not None and found > high:
+            skipped = range(newest[key], found or 0)
+            yield codes.GROUP_AHEAD(group=group, topic=topic, partition=number, offsets=skipped)
+        if not (is_ahead and key in followed):
+            kind = codes.GROUP_BLOCKED if group in groups.active else codes.GROUP_DIFFERS
+            repeated = None if found is None or is_ahead else range(found, newest[key])
+            yield kind(group=group, topic=topic, partition=number, offsets=repeated)
+    compared = {each.topic for each in latest.topics}
+    for group, (topic, number) in sorted(groups.offsets.keys() - newest.keys() - wanted.keys()):
+        if topic in compared and group not in latest.unread_groups:
+            yield codes.GROUP_LEFTOVER(group=group, topic=topic, partition=number)
+    yield from _of_queues(due, latest, groups)
+    yield from (codes.GROUP_ACTIVE(group=each) for each in sorted(set(groups.active) - named))
+    yield from (codes.GROUP_UNREAD(group=name, why=why) for name, why in sorted(latest.unread_groups.items()))
+
+
+def _of_queues(due: RestorePoint, latest: RestorePoint, groups: Groups) -> Iterator[Finding]:
+    newest = {each.group: each.queue_state for each in latest.groups if each.HasField("queue")}
+    for each in (each for each in due.groups if each.HasField("queue") and each.group in newest):
+        copy, state = groups.queues.get(each.group), each.queue_state
+        if each.group in groups.active:
+            yield codes.GROUP_BLOCKED(group=each.group)
+        elif each.HasField("queue_state") and (
+            copy is None
+            or copy.is_paused not in (state.is_paused, newest[each.group].is_paused)
+            or copy.redrive_offset < state.redrive_offset
+        ):
+            yield codes.QUEUE_DIFFERS(group=each.group)
+
+
+def _of_access(state: LinkState, facts: Facts) -> Iterator[Finding]:
+    if facts.is_access_denied:
+        yield codes.ACCESS_UNKNOWN()
+    if facts.access is None:
+        return
+    config, (source, destination) = facts.config, facts.access
+    theirs, ours = (planning.acls_of_link(config, each.acls) for each in facts.access)
+    changes: set[object] = set()
+    if config.acls:
+        added = ours.intersection(map(acl_from_record, state.acls.acls))
+        promoted = [name for name, each in facts.plans.items() if each.is_promoted]
+        changes.update(*planning.acl_changes(config, theirs, ours, added, promoted))
+    # Nothing ties a transactional id or the cluster to a topic, except a principal that has rules for both.
+    concerned = {each.principal for each in theirs}
+    concerned |= {each.principal for each in source.acls} if ANY_PRINCIPAL in concerned else {ANY_PRINCIPAL}
+    theirs |= {
+        each
+        for each in source.acls
+        if each.resource_type in (TRANSACTIONAL_ID, CLUSTER) and each.principal in concerned
+    }
+    for each in sorted(theirs.difference(destination.acls)):
+        yield (codes.ACL_DIFFERS if each in changes else codes.ACL_NOT_COPIED)(item=each)
+    for each in sorted(ours - theirs):
+        yield (codes.ACL_DIFFERS if each in changes else codes.ACL_EXTRA)(item=each)
+    concerned |= {each.principal for each in destination.acls}
+    unrelated = {each.principal for each in source.acls} - concerned
+    for user in sorted(set(source.users).difference(destination.users)):
+        if USER_PREFIX + user not in unrelated:
+            yield codes.USER_MISSING(item=user)

@@ -1,0 +1,117 @@
+"""Reads the facts about a link's two clusters, for the link's leader and for the commands alike."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import replace
+
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import admin_of, groups_with_members, offsets_of
+from streamkeep.mirror.comparison.facts import Access, Facts, GroupOffsets, Groups
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.planning import TopicPlan, settings_in
+from streamkeep.mirror.points import partitions_of
+from streamkeep.mirror.source import Source, SourcePartition
+from streamkeep.mirror.state import LinkState, read_checkpoints
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
+from streamkeep_common.settings.topic import DELETE
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+
+async def gather(
+    config: LinkConfig,
+    source: Source,
+    destination: Client,
+    state: LinkState,
+    plans: Mapping[str, TopicPlan],
+    *,
+    due: RestorePoint,
+    take_latest: Callable[[], Awaitable[RestorePoint]],
+    reads_access: bool,
+) -> Facts:
+    """Read the destination, and then the source with `take_latest`. `due` is an earlier reading of it."""
+    mirrors = {name: each.pair[1] for name, each in plans.items() if each.pair is not None}
+    checkpoints = await read_checkpoints(destination, config.name, state, mirrors.values())
+    starts = await offsets_of(destination, checkpoints, "earliest")
+    ends = await offsets_of(destination, checkpoints, "latest")
+    copied = {each: range(max(starts[each], it.intact_from), ends[each]) for each, it in checkpoints.items()}
+    listed = [each.group for each in await admin_of(destination).list_groups()] if mirrors else []
+    due = selected_groups(config, due)
+    groups = await read_groups(destination, due, also=list(filter(config.selects_group, listed)))
+    latest = selected_groups(config, await take_latest())
+    retained_from = {}
+    for each, point in partitions_of(latest):
+        if each in copied and point.log_start_offset < copied[each].start:
+            offset = await _first_retained(source, each, mirrors[each.topic], destination.clock.now_ms())
+            retained_from[each] = copied[each].start if offset is None else offset
+    old = [each.source for each in plans.values() if each.source is not None and each.may_grow]
+    facts = Facts(
+        config=config,
+        plans=plans,
+        due=due,
+        latest=latest,
+        copied=copied,
+        retained_from=retained_from,
+        groups=groups,
+        old_sources=await source.take_point(old) if old else RestorePoint(),
+    )
+    if not reads_access:
+        return facts
+    try:
+        admin = admin_of(destination)
+        ours = Access(await admin.list_acls(), await admin.list_users())
+        return replace(facts, access=(Access(await source.list_acls(), await source.list_users()), ours))
+    except AuthorizationFailedError:
+        return replace(facts, is_access_denied=True)
+
+
+def selected_groups(config: LinkConfig, point: RestorePoint) -> RestorePoint:
+    """Return `point` without the groups that the link does not select."""
+    groups = [each for each in point.groups if config.selects_group(each.group)]
+    return RestorePoint(
+        topics=point.topics,
+        groups=groups,
+        hidden_groups=point.hidden_groups,
+        unread_groups=point.unread_groups,
+    )
+
+
+async def read_groups(destination: Client, point: RestorePoint, also: Collection[str] = ()) -> Groups:
+    """Read the groups of `point` in the destination, and the offsets of those in `also`.
+
+    One that cannot be read for a lasting reason counts as absent, and so as different.
+    """
+    admin, names = admin_of(destination), {each.group for each in point.groups}
+    offsets: GroupOffsets = {}
+    for group, found in (await admin.list_group_offsets(sorted({*names, *also}))).items():
+        if not isinstance(found, StreamkeepError):
+            offsets |= {(group, partition): each.offset for partition, each in found.items()}
+        elif found.retriable:
+            raise found
+        else:
+            names.discard(group)
+    queues = {}
+    for name in sorted(names & {each.group for each in point.groups if each.HasField("queue_state")}):
+        try:
+            queues[name] = await admin.describe_queue(name)
+        except StreamkeepError as error:
+            if error.retriable:
+                raise
+    return Groups(offsets, await groups_with_members(destination, sorted(names)), queues)
+
+
+async def _first_retained(
+    source: Source, partition: TopicPartition, mirror: TopicInfo, now_ms: int
+) -> int | None:
+    """Return the offset of the source's first record that its retention is not about to delete.
+
+    After a failback the two logs have other segments, so either may drop an expired record first.
+    """
+    settings, peer = settings_in(mirror), mirror.mirror
+    age_ms = int(settings["retention_ms"]) if DELETE in settings["cleanup_policy"] else -1
+    return await source.offset_at(
+        SourcePartition(partition, peer.peer_topic_id, peer.peer_cluster_id),
+        0 if age_ms < 0 else max(0, now_ms - age_ms),
+    )
