@@ -11,6 +11,7 @@ from typing import Any
 from streamkeep_broker.broker import Broker
 from streamkeep_broker.log.background.heavy_process import HeavyProcess
 from streamkeep_broker.log.directories.shard_directories import check_no_shard_is_abandoned
+from streamkeep_broker.memory import needed_bytes
 from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.limits import MIB
 from streamkeep_common.record_network import RecordNetwork, RecordPort
@@ -24,9 +25,6 @@ from streamkeep_common.server.process import is_supervised
 from streamkeep_common.server.supervisor import supervise
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
 from streamkeep_common.settings.shards import shard_id, shard_overrides
-
-OWN_BYTES = 128 * MIB
-"""Approximate memory use of a broker with a few thousand partitions, excluding in-flight requests."""
 
 _logger = logging.getLogger(__name__)
 
@@ -47,13 +45,13 @@ def _run_shards(settings: BrokerSettings) -> None:
         command = [sys.executable, "-P", "-m", "streamkeep_broker", *sys.argv[1:], *flags]
         commands[f"broker {shard_id(settings.id, shard)}"] = command
     limit_bytes = memory_limit_bytes()
-    _check_memory(settings.max_in_flight_bytes, limit_bytes and limit_bytes // settings.shards)
+    _check_memory(settings, limit_bytes and limit_bytes // settings.shards)
     supervise(commands)
 
 
 def _broker(settings: BrokerSettings, **seams: Any) -> Broker:
     settings = _leave_descriptors(settings)
-    _check_memory(settings.max_in_flight_bytes, memory_limit_bytes())
+    _check_memory(settings, memory_limit_bytes())
     return Broker(settings, heavy_work=HeavyProcess(settings.compaction_rate_bytes), **seams)
 
 
@@ -83,16 +81,18 @@ def _leave_descriptors(settings: BrokerSettings) -> BrokerSettings:
     return replace(settings, max_open_files=limit // 2)
 
 
-def _check_memory(in_flight_bytes: int, limit_bytes: int | None) -> None:
+def _check_memory(settings: BrokerSettings, limit_bytes: int | None) -> None:
     """Warn at startup if the memory limit is too low, because a broker cannot log its own OOM kill."""
-    needs_bytes = OWN_BYTES + in_flight_bytes
-    if limit_bytes is not None and limit_bytes < needs_bytes:
-        _logger.warning(
-            "the broker needs up to %d MiB, is limited to %d MiB and may be killed under load; raise the "
-            "limit or lower max_in_flight_bytes (now %d MiB)",
-            needs_bytes // MIB,
+    needed, most = needed_bytes(settings), needed_bytes(settings, is_tiered=True, has_queues=True)
+    if limit_bytes is not None and limit_bytes < most:
+        _logger.log(
+            logging.WARNING if limit_bytes < needed else logging.INFO,
+            "the broker needs up to %d MiB (%d MiB with tiered storage and work queues), is limited to "
+            "%d MiB and may be killed under load; raise the limit or lower max_in_flight_bytes (now %d MiB)",
+            needed // MIB,
+            most // MIB,
             limit_bytes // MIB,
-            in_flight_bytes // MIB,
+            settings.max_in_flight_bytes // MIB,
         )
 
 

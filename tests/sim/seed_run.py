@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from typing import TypeVar
+from unittest.mock import patch
 
 from tests.sim.simulation import Simulation, run_simulation
 
@@ -67,15 +68,31 @@ def run_story(
         simulation.trace.remember(recent, all_kinds=keep_trace)
         return await story(simulation)
 
-    logging.disable(logging.CRITICAL)
     try:
-        with shortened, _garbage_left():
+        with shortened, _garbage_left(), _no_failed_assertions():
             result = run_simulation(seed, remember, max_time_s=MAX_TIME_S, max_steps=MAX_STEPS)
     except Exception as reason:  # whatever it is, its seed must be known
         raise SeedFailedError(seed, reason, list(recent)) from reason
+    return replace(result, trace=tuple(recent)) if keep_trace else result
+
+
+@contextmanager
+def _no_failed_assertions() -> Iterator[None]:
+    """Silences the servers' logs, but raises an assertion that one of them has logged and survived."""
+    failed: list[AssertionError] = []
+
+    def handle(_logger: logging.Logger, record: logging.LogRecord) -> None:
+        if record.exc_info and isinstance(record.exc_info[1], AssertionError):
+            failed.append(record.exc_info[1])
+
+    logging.disable(logging.WARNING)
+    try:
+        with patch.object(logging.Logger, "handle", handle):
+            yield
     finally:
         logging.disable(logging.NOTSET)
-    return replace(result, trace=tuple(recent)) if keep_trace else result
+    if failed:
+        raise failed[0]
 
 
 @contextmanager

@@ -24,7 +24,6 @@ from streamkeep_broker.log.compaction.replacement import (
     withdraw_order,
 )
 from streamkeep_broker.log.cut_epoch import write_cut_epoch
-from streamkeep_broker.log.directories.identity import make_log_directory
 from streamkeep_broker.log.directories.open_directory import OpenDirectory, checkpoint_of
 from streamkeep_broker.log.directories.partition_name import DAMAGED_SUFFIX
 from streamkeep_broker.log.full_truncation import order_full_truncation
@@ -311,5 +310,5 @@ def _quarantine_files(disk: Disk, log_dir: OpenDirectory, log: PartitionLog) -> 
         disk.rename(log.path, kept)
         disk.sync_directory(log_dir.path)
         _logger.warning("%r is damaged; its files are kept in %s", log, kept)
-    make_log_directory(disk, log.path)
+    disk.make_directories(log.path)
     disk.sync_directory(log_dir.path)

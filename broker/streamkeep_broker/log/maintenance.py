@@ -1,4 +1,4 @@
-"""Periodic log maintenance: retention, checkpoints, file removal and free space checks.
+"""Periodic log maintenance: retention, checkpoints, file removal, and checks of directories and free space.
 
 Each job runs in its own loop for each directory, so a slow job or a hung disk does not delay the others. This
 module only schedules the work. Logs decide which segments to delete, and directories decide when they are
@@ -20,6 +20,7 @@ from streamkeep_common.seams import Clock
 from streamkeep_common.tasks import cancel_and_wait
 
 SPACE_CHECK_MS = 1_000
+CLAIM_CHECK_MS = 1_000
 
 FUTURE_MS = 3_600_000
 """A timestamp this far ahead of the clock counts as a future timestamp. Smaller clock skew is common."""
@@ -57,10 +58,11 @@ class LogMaintenance:
         self._clock = clock
         self._time = retention_clock
         self._producer_expiration_ms = producer_expiration_ms
-        self._rounds = [
+        self._rounds: list[tuple[int, _Work]] = [
             (retention_check_ms, self._retain),
             (checkpoint_ms, self._checkpoint),
             (space_check_ms, self._make_room),
+            (CLAIM_CHECK_MS, lambda log_dir: log_dir.check_claim()),
         ]
         self._tasks: list[asyncio.Task[None]] = []
         self._warned_of_future: set[Key] = set()
@@ -137,6 +139,7 @@ class LogMaintenance:
         if log_dir.journal is not None:
             log_dir.journal.begin_checkpoint()
         await log_dir.checkpoint()
+        await log_dir.write_epochs()
 
     async def _checkpoint_when_due(self, log_dir: OpenDirectory) -> None:
         """Write a checkpoint as soon as records were deleted. One covers all deletions since the last."""

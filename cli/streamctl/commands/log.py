@@ -68,7 +68,7 @@ def _items(file: Path) -> Iterator[StoredBatch | Finding]:
     from streamkeep_common.seams.real.disk import RealDisk
 
     try:
-        yield from inspect_segment(RealDisk(), _real(file))
+        yield from inspect_segment(RealDisk(read_only=True), _real(file))
     except ValueError as error:
         raise click.UsageError(str(error)) from error
 
@@ -103,7 +103,7 @@ def verify(invocation: Invocation, /, *, path: Path) -> None:
     if path.is_dir() and not any(path.rglob(SEGMENT_PATTERN)):
         raise click.UsageError(f"{path} contains no segment files (20 digits followed by .log)")
     try:
-        findings = list(verify_path(RealDisk(), _real(path)))
+        findings = list(verify_path(RealDisk(read_only=True), _real(path)))
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     data = [finding._asdict() | {"path": str(finding.path)} for finding in findings]

@@ -36,6 +36,7 @@ class _Copy:
     next_offset: int
     is_dry: bool
     is_forced: bool
+    journal: Path | None
     records: int = 0
 
 
@@ -55,6 +56,11 @@ class _Copy:
     help="Leave out the log's earlier records.",
 )
 @click.option(
+    "--journal",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Append instead the partition's records that this damaged journal has and DIRECTORY lacks.",
+)
+@click.option(
     "--force",
     is_flag=True,
     help="Append although the partition has other records, or its retention would delete these.",
@@ -70,6 +76,7 @@ def restore(
     topic: str,
     partition: int | None,
     from_offset: int,
+    journal: Path | None,
     force: bool,
     dry_run: bool,
 ) -> None:
@@ -81,11 +88,12 @@ def restore(
 
     \b
     streamctl log restore /var/lib/streamkeep/orders-3.*.orphaned orders --dry-run
+    streamctl log restore /var/lib/streamkeep/orders-3.* orders --journal /var/lib/streamkeep/journal.broken
     """
     from streamctl.connection import ask
 
     number = _number_of(directory) if partition is None else partition
-    copy = _Copy(topic, number, from_offset, dry_run, force)
+    copy = _Copy(topic, number, from_offset, dry_run, force, journal and journal.resolve())
     log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.resolve(), copy))
     _show(invocation, log, copy)
 
@@ -106,6 +114,9 @@ def _show(invocation: Invocation, log: Salvage, copy: _Copy) -> None:
             f"Left out, because their transaction has no end here: {counted(log.undecided, 'record')}. "
             "`streamctl log dump --records` shows them."
         )
+    if log.gaps:
+        lost = ", ".join(f"{gap.start} to {gap[-1]}" for gap in log.gaps)
+        note(f"The journal does not have offsets {lost}, so transactions around them may be incomplete.")
     verb = "Would append" if copy.is_dry else "Appended"
     note(f"{verb} {counted(copy.records, 'record')} to {copy.topic}:{copy.partition}.")
 
@@ -122,7 +133,7 @@ def _number_of(directory: Path) -> int:
 
 async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: _Copy) -> Salvage:
     from streamkeep import Producer
-    from streamkeep_broker.log.directories.salvage import Salvage
+    from streamkeep_broker.log.directories.salvage import JournalSalvage, Salvage
     from streamkeep_common.seams.real.disk import RealDisk
 
     found = await cluster.admin.describe_topic(copy.topic)
@@ -132,8 +143,9 @@ async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: 
         raise CommandError(
             f"{copy.topic} has no partition {copy.partition}; add partitions, or pass --partition"
         )
+    disk = RealDisk(read_only=True)
     try:
-        log = Salvage(RealDisk(), directory)
+        log = JournalSalvage(disk, directory, copy.journal) if copy.journal else Salvage(disk, directory)
     except ValueError as error:
         raise CommandError(str(error)) from None
     await _check_destination(cluster, found, log, copy)
@@ -165,11 +177,11 @@ async def _check_destination(cluster: Cluster, topic: TopicInfo, log: Salvage, c
     if end.offset > copy.next_offset and await _has_records(
         cluster, destination, copy.next_offset, end.offset
     ):
+        kept = "" if copy.journal else f" If the recovery kept them, pass --from-offset {end.offset}."
         objections.append(
-            f"{copy.topic}:{copy.partition} already has records, up to offset {end.offset - 1}. If the "
-            f"recovery kept them, pass --from-offset {end.offset}. If an earlier restore wrote them, they "
-            "would be repeated. If they are newer, the restored records would supersede them in a table or "
-            "a compacted topic"
+            f"{copy.topic}:{copy.partition} already has records, up to offset {end.offset - 1}.{kept} If an "
+            "earlier restore wrote them, they would be repeated. If they are newer, the restored records "
+            "would supersede them in a table or a compacted topic"
         )
     settings = {each.name: each.value for each in topic.settings}
     if "delete" in settings["cleanup_policy"] and _outlives(log, copy.next_offset, settings):

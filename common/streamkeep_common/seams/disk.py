@@ -46,7 +46,10 @@ class DiskFile(Protocol):
         ...
 
     def drop_cached(self, start: int, end: int) -> None:
-        """Evict the file's bytes from `start` to `end` from the page cache, except those not yet on disk."""
+        """Evict the file's bytes from `start` to `end` from the page cache, unless they are dirty.
+
+        Only Linux can do this. Elsewhere it does nothing.
+        """
         ...
 
     def close(self) -> None: ...
@@ -67,6 +70,10 @@ class InPlaceFile(Protocol):
 
 class DiskLock(Protocol):
     """A held file lock. If it is not released earlier, it is released when the process exits."""
+
+    def is_at_its_path(self) -> bool:
+        """Return whether the path that was locked still leads to the same file. Raises OSError."""
+        ...
 
     def release(self) -> None: ...
 

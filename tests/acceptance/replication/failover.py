@@ -5,8 +5,9 @@
 Three coordinators and three brokers as real processes, three replicas. A client writes a record every 5 ms;
 the stall is the longest time between two of its acknowledgements from the blow on. Each scenario is repeated
 ROUNDS (20) times on a cluster whose replicas are all in sync again; those with many partitions a quarter as
-often. PEER=kafka does the same to a real Kafka of three nodes, with a client tuned to recover soon. A stall
-above its bound is marked, but depends on the machine and does not fail the trial.
+often. PEER=kafka does the same to a real Kafka of three nodes, with a client tuned to recover soon.
+PEER=release runs the servers of the last release, or of the commit RELEASE, after ours. A stall above its
+bound is marked, but depends on the machine and does not fail the trial.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import patch
 
 from streamkeep import Admin, Producer
 from tests.acceptance.quorum.status import active_id, all_well, quorum_when
 from tests.acceptance.replication.kafka_failover import kafka_stalls
 from tests.acceptance.replication.pace import PacedWriter
 from tests.acceptance.replication.status import leader_when_in_sync, led_by, partition_of, topic_when
+from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.processes.cluster import Cluster
 
 REPLICAS = 3
@@ -177,18 +180,23 @@ def line(name: str, found: list[float], bound: Bound, theirs: str) -> None:
     )
 
 
+async def measure(folder: Path, name: str, rounds: int) -> list[float]:
+    await asyncio.to_thread(folder.mkdir)
+    if name in WIDE:
+        return await wide_stalls(folder, WIDE[name][0], max(1, rounds // 4))
+    return await stalls(folder, BLOWS[name][0], rounds, disk_faults=name == "hang-leader")
+
+
 async def run(folder: Path, rounds: int, names: list[str]) -> None:
-    theirs = kafka_stalls(names) if os.environ.get("PEER") == "kafka" else {}
+    peer = os.environ.get("PEER")
+    theirs = kafka_stalls(names) if peer == "kafka" else {}
     print(f"{'writes stood still':<35}{'median':>10}{'worst':>10}   (bounds)   {'Kafka' if theirs else ''}")
     for name in names:
-        (own := folder / name).mkdir()
-        if name in WIDE:
-            partitions, bound = WIDE[name]
-            found = await wide_stalls(own, partitions, max(1, rounds // 4))
-        else:
-            blow, bound = BLOWS[name]
-            found = await stalls(own, blow, rounds, disk_faults=name == "hang-leader")
-        line(name, found, bound, theirs.get(name, ""))
+        _, bound = WIDE.get(name) or BLOWS[name]
+        line(name, await measure(folder / name, name, rounds), bound, theirs.get(name, ""))
+        if peer == "release":
+            with patch.dict(os.environ, unpack_release(folder)):
+                line(f"  {RELEASE}", await measure(folder / f"{name}-release", name, rounds), bound, "")
 
 
 def main() -> int:

@@ -30,7 +30,8 @@ class SimDisk:
 
     Knobs: `cached` False makes every `read_cached` miss; `before_sync` is called with the path of every
     sync before it does anything, on the thread that syncs (block there for a slow disk); opening more than
-    `max_open_files` fails with EMFILE. Counters: `file_syncs`, `directory_syncs`, `open_files`.
+    `max_open_files` fails with EMFILE; with `copies_on_write`, overwriting needs room too.
+    Counters: `file_syncs`, `directory_syncs`, `open_files`.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class SimDisk:
         now_ms: Callable[[], int] = lambda: EPOCH_MS,
     ) -> None:
         self.cached = True
+        self.copies_on_write = False
         self.before_sync: Callable[[Path], None] = lambda path: None
         self.file_syncs = 0
         self.directory_syncs = 0
@@ -54,6 +56,8 @@ class SimDisk:
         self._failures: list[tuple[Operation, Path, int]] = []
         self._root = DirectoryNode(Mount(1, capacity))
         self._mounts = {Path("/"): self._root.mount}
+        self._covered: dict[Path, list[DirectoryNode]] = {}
+        self._hidden: list[DirectoryNode] = []
         for path, room in (mounts or {}).items():
             self._mount(path, room)
         self._new_boot_id()
@@ -73,7 +77,12 @@ class SimDisk:
         """The machine dies: as `kill`, and what is not durable is lost or torn, each file for itself."""
         self.kill()
         durable, visible = (self._nodes(self._root, durable=flag) for flag in (True, False))
-        for node in list(dict.fromkeys([self._root, *durable, *visible])):
+        hidden = [
+            node
+            for top in self._hidden
+            for node in (top, *self._nodes(top, durable=True), *self._nodes(top, durable=False))
+        ]
+        for node in list(dict.fromkeys([self._root, *durable, *visible, *hidden])):
             node.cut_power(self.rng)
         self._recount()
         self._new_boot_id()
@@ -100,8 +109,31 @@ class SimDisk:
         file.close()
 
     def fail(self, operation: Operation, *, error: int = errno.EIO, under: Path = Path("/")) -> None:
-        """From now on every such operation under a path raises OSError. Bytes of a failed sync are lost."""
+        """From now on every such operation under a path raises OSError.
+
+        As on Linux, the bytes of a failed sync can be read while they are cached, but are never stored.
+        """
         self._failures.append((operation, under, error))
+
+    def mount(self, path: Path, volume: DirectoryNode) -> None:
+        """Hide a directory behind a volume that `unmount` has returned. Its open files stay usable."""
+        self._hidden.remove(volume)
+        self._covered.setdefault(path, []).append(self._swap(path, volume))
+
+    def unmount(self, path: Path) -> DirectoryNode:
+        """Reveal what a mount has hidden, or else an empty directory, and return the volume."""
+        if self._covered.get(path):
+            below = self._covered[path].pop()
+            self._hidden.remove(below)
+        else:
+            below = DirectoryNode(self._directory(path.parent).mount)
+        return self._swap(path, below)
+
+    def _swap(self, path: Path, shown: DirectoryNode) -> DirectoryNode:
+        parent, hidden = self._directory(path.parent), self._directory(path)
+        parent.names[path.name] = parent.durable[path.name] = shown
+        self._hidden.append(hidden)
+        return hidden
 
     def sync_all(self) -> None:
         """The kernel writes everything back."""
@@ -213,7 +245,7 @@ class SimDisk:
         if path in self._locks:
             raise disk_error(errno.EWOULDBLOCK, path)
         self.open(path, create=True).close()
-        self._locks[path] = SimLock(self._locks, path)
+        self._locks[path] = SimLock(self._locks, path, lambda: self._find(path))
         return self._locks[path]
 
     def file_system(self, path: Path) -> SimFileSystem:
@@ -300,7 +332,8 @@ class SimDisk:
             mount.used = 0
             mount.dirty_files.clear()
             mount.dirty_directories.clear()
-        for node in dict.fromkeys(self._nodes(self._root, durable=False)):
+        tops = (self._root, *self._hidden)
+        for node in dict.fromkeys(node for top in tops for node in self._nodes(top, durable=False)):
             if isinstance(node, FileNode):
                 node.links = 1
                 node.mount.used += len(node.content)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -60,7 +60,7 @@ class SimFile:
         self._disk.check("write", self._path)
         assert position <= len(self._node.content), "a write must not leave a hole"
         room = max(0, self._node.mount.capacity - self._node.mount.used)
-        fitting = len(self._node.content) - position + room
+        fitting = room if self._disk.copies_on_write else len(self._node.content) - position + room
         self._node.overwrite(position, data[:fitting])
         self._node.modified_ms = self._disk.now_ms()
         if len(data) > fitting:
@@ -75,6 +75,7 @@ class SimFile:
 
     def drop_cached(self, start: int, end: int) -> None:
         self._check()
+        self._node.drop_cached(start, end)
 
     def sync(self) -> None:
         self._disk.before_sync(self._path)
@@ -125,9 +126,14 @@ class SimFileSystem:
 class SimLock:
     """A lock held by the one process of a SimDisk."""
 
-    def __init__(self, locks: dict[Path, SimLock], path: Path) -> None:
+    def __init__(self, locks: dict[Path, SimLock], path: Path, find: Callable[[], object]) -> None:
         self._locks = locks
         self._path = path
+        self._find = find
+        self._locked = find()
+
+    def is_at_its_path(self) -> bool:
+        return self._find() is self._locked
 
     def release(self) -> None:
         if self._locks.get(self._path) is self:

@@ -29,6 +29,7 @@ class FileNode:
         self.changes: deque[tuple[int, bytes | None]] = deque()  # (position, data), or (size, None) for a cut
         self.overwrites: list[tuple[int, bytes]] = []  # their sectors reach the disk in any order
         self.modified_ms = modified_ms
+        self.has_lost_pages = False
         self.links = 0
         self.opened = 0
 
@@ -73,7 +74,17 @@ class FileNode:
     def forget_changes(self) -> None:
         """A failed write-back: the kernel calls the pages clean although they never reached the disk."""
         self.changes.clear()
+        self.has_lost_pages = True
         self.mount.dirty_files.pop(self, None)
+
+    def drop_cached(self, start: int, end: int) -> None:
+        """Clean pages are read from the disk again, as zeros where it has nothing. Dirty ones stay."""
+        if self.has_lost_pages:
+            stored = bytearray(self.durable)
+            for change in (*self.changes, *self.overwrites):
+                _apply(stored, *change)
+            _cut(stored, len(self.content))
+            self.content[start:end] = stored[start:end]
 
     def cut_power(self, rng: random.Random) -> None:
         """Keep what is durable and, of the changes after it, a prefix that may end within a write."""
@@ -88,6 +99,7 @@ class FileNode:
         self.tear_overwrites(rng)
         self.mount.used += len(self.durable) - len(self.content)
         self.content = bytearray(self.durable)
+        self.has_lost_pages = False
 
     def release_if_unused(self) -> None:
         """A removed file takes room until the last one who has it open closes it.

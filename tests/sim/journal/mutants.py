@@ -1,13 +1,17 @@
 """Mistakes in the journal, each of which breaks one of its rules."""
 
+import asyncio
 from functools import partial
 from unittest.mock import patch
 
+from streamkeep_broker.log.directories import journal_setup, log_opener
+from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.journal_writer import Journal
+from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal import format as journal_format
 from streamkeep_broker.log.journal import replay, ring
 from streamkeep_broker.log.partition_log import PartitionLog
-from tests.sim.journal import crashes, damage
+from tests.sim.journal import accidents, crashes, damage
 from tests.sim.mutant import Mutant, StumbledError
 from tests.sim.simulation import run_simulation
 from tests.sim.violation import InvariantError
@@ -33,6 +37,35 @@ def after_damage(seed):
     )
 
 
+def in_scene(scene, **options):
+    return lambda seed: broken_promise(lambda: run_simulation(seed, partial(scene, **options)))
+
+
+def trust_the_path():
+    return patch.object(ClaimedDisk, "check", lambda *_: None)
+
+
+def check_only_before_writes():
+    return patch.object(OpenDirectory, "check_claim", lambda _: asyncio.sleep(0))
+
+
+def trust_the_marker():
+    rightly = journal_setup.replay_journal
+
+    def replay_journal(disk, directory, logs, *, clean):
+        return rightly(disk, directory, {} if clean else logs, clean=clean)
+
+    return patch.object(journal_setup, "replay_journal", replay_journal)
+
+
+def trust_the_page_cache():
+    return patch.object(log_opener, "drop_unsealed_pages", lambda *_: None)
+
+
+def retire_without_syncing():
+    return patch.object(Journal, "_sync_segments", lambda *_: asyncio.sleep(0))
+
+
 def trust_any_entry():
     return patch.object(journal_format, "crc32c", lambda *_: 0)
 
@@ -41,7 +74,7 @@ def call_journaled_records_synced():
     rightly = PartitionLog.journaled
 
     def journaled(log, end_offset):
-        log.synced(end_offset)
+        log.synced_end_offset = max(log.synced_end_offset, end_offset)
         rightly(log, end_offset)
 
     return patch.object(PartitionLog, "journaled", journaled)
@@ -105,10 +138,40 @@ MUTANTS = (
         "journal-truncates",
         "replay cuts off what a later sync made durable",
         truncate_after_replay,
-        in_power_cuts,
+        in_scene(accidents.a_sync_follows_the_last_entry),
     ),
     Mutant(
         "journal-no-floor", "records that cannot be replayed are not missed", keep_the_floor, after_damage
     ),
     Mutant("journal-all-torn", "a decayed entry passes for a torn one", call_any_damage_torn, after_damage),
+    Mutant(
+        "journal-early-retirement",
+        "a full disk's journal is removed before its segments are synced",
+        retire_without_syncing,
+        in_scene(accidents.the_journal_finds_no_room),
+    ),
+    Mutant(
+        "disk-path-trusted",
+        "a broker writes to whatever is at its directory's path",
+        trust_the_path,
+        in_scene(accidents.the_volume_is_mounted_late),
+    ),
+    Mutant(
+        "disk-path-unwatched",
+        "open files keep taking records in a directory that is gone",
+        check_only_before_writes,
+        in_scene(accidents.the_directory_vanishes, vanish=accidents.unmount),
+    ),
+    Mutant(
+        "disk-marker-trusted",
+        "a clean-shutdown marker hides the journal",
+        trust_the_marker,
+        in_scene(accidents.a_false_marker_is_left),
+    ),
+    Mutant(
+        "disk-cache-trusted",
+        "recovery believes pages that never reached the disk",
+        trust_the_page_cache,
+        in_scene(accidents.a_flush_fails_before_a_restart),
+    ),
 )

@@ -174,6 +174,27 @@ def test_a_lock_is_refused_while_it_is_held(disk: Disk, root: Path) -> None:
     disk.lock(root / "lock").release()
 
 
+def test_a_lock_knows_when_its_path_leads_to_another_file(disk: Disk, root: Path) -> None:
+    disk.make_directories(root / "data")
+    lock = disk.lock(root / "data" / "lock")
+    assert lock.is_at_its_path()
+    disk.rename(root / "data", root / "moved")
+    assert not lock.is_at_its_path()
+    disk.make_directories(root / "data")
+    disk.write_file(root / "data" / "lock", b"")
+    assert not lock.is_at_its_path()
+    lock.release()
+
+
+def test_a_read_only_disk_opens_files_without_write_access(tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(b"abc")
+    file = RealDisk(read_only=True).open(tmp_path / "log")
+    assert file.read(0, 3) == b"abc"
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        file.append([b"d"])
+    file.close()
+
+
 def test_directories_of_one_file_system_have_one_id_and_room(disk: Disk, root: Path) -> None:
     disk.make_directories(root / "a")
     first, second = disk.file_system(root), disk.file_system(root / "a")

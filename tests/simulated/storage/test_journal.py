@@ -9,7 +9,7 @@ import pytest
 
 from streamctl.reports.health import ClusterState, problems
 from streamkeep import Admin, Producer
-from streamkeep_broker.log.directories.salvage import Salvage
+from streamkeep_broker.log.directories.salvage import JournalSalvage, Salvage
 from streamkeep_broker.log.directories.verify import verify_path
 from streamkeep_broker.services.log_dirs import LogDirsService
 from streamkeep_common.errors import StorageFailedError
@@ -32,7 +32,17 @@ from tests.sim.journal.mutants import MUTANTS
 from tests.sim.seeds import seeds
 from tests.sim.simulation import run_simulation
 from tests.sim.whole_cluster import DATA, WholeCluster
-from tests.support.broker.host import DISK1, ONE, TOPIC_ID, Host, acknowledge, append, create, until_flushed
+from tests.support.broker.host import (
+    DISK1,
+    ONE,
+    TOPIC_ID,
+    Host,
+    acknowledge,
+    append,
+    batch_of,
+    create,
+    until_flushed,
+)
 from tests.unit.broker.simulated import simulated
 
 
@@ -111,6 +121,50 @@ async def test_a_damaged_journal_is_reported_until_the_log_is_copied_again_or_th
     host.disk.remove_file(log.path / "incomplete")
     (log,) = manager = await host.start()
     await acknowledge(manager, log, b"x")
+
+
+@simulated
+async def test_the_intact_entries_of_a_damaged_journal_can_be_restored_also_after_the_log_has_gone_on(sim):
+    host, manager = await lose(sim, "an entry decays")
+    (log,) = manager
+
+    def salvaged():
+        found = JournalSalvage(host.disk, log.path, ONE / "journal.broken")
+        return [batch.base_offset for batch in found.committed()], found.gaps
+
+    assert salvaged() == ([1, 2, 4, 5], [range(3, 4)])
+    await manager.stop()
+    host.disk.remove_file(log.path / "incomplete")
+    (log,) = manager = await host.start()
+    await acknowledge(manager, log, b"1" * 100)  # the same batch again, as a replica would have copied it
+    await acknowledge(manager, log, b"another")
+    assert salvaged() == ([2, 4, 5], [range(3, 4)])
+
+
+@simulated
+async def test_records_that_were_truncated_are_not_salvaged_from_the_journal(sim):
+    host, manager, log = await journaled(sim)
+    await manager.truncate(log, 2)
+    await acknowledge(manager, log, b"after")
+    host.die(power_cut=True)
+    host.disk.cut_short(log.segments[0].path, lost_bytes=host.disk.file_size(log.segments[0].path))
+    flip_entry(host, RECORDS - 1)  # the entry that forgets them
+    found = JournalSalvage(host.disk, log.path, JOURNAL).committed()
+    assert [(batch.base_offset, b"after" in batch.records) for batch in found] == [(1, False), (2, True)]
+
+
+@simulated
+async def test_a_new_leader_epoch_costs_no_sync_and_outlasts_a_power_cut(sim):
+    host, manager, log = await journaled(sim)
+    before = host.disk.file_syncs, host.disk.directory_syncs
+    batch = batch_of(b"x", sequence=RECORDS)
+    manager.append(log, batch, batch.records, leader_epoch=2, now_ms=0)
+    manager.request_flush(log)
+    await until_flushed(log)
+    assert (host.disk.file_syncs, host.disk.directory_syncs) == (before[0] + 1, before[1])
+    host.die(power_cut=True)
+    (log,) = await host.start()
+    assert list(log.leader_epochs.starts) == [(1, 0), (2, RECORDS)]
 
 
 @pytest.mark.parametrize("copy", [0, 1])

@@ -103,7 +103,6 @@ def open_log(
     path: Path = PATH,
     checkpoint: Checkpoint = BEGINNING,
     clean: bool = False,
-    same_boot: bool = False,
     commit: bool = True,
     reader: Worker | None = None,
     **changes: object,
@@ -117,7 +116,6 @@ def open_log(
         path,
         checkpoint=checkpoint,
         clean=clean,
-        same_boot=same_boot,
         settings=topic_settings,
     )
     log = PartitionLog(

@@ -1,8 +1,8 @@
 """The ownership and shutdown state of a log directory. Blocking; runs on a worker thread.
 
 A broker claims a directory by locking it and checking its identity file, which holds the directory id, broker
-id, cluster id and boot id. Claiming also removes the clean-shutdown marker, because that marker must not
-survive once new data is written. This module does not look at the logs.
+id and cluster id. Claiming also removes the clean-shutdown marker, because that marker must not survive once
+new data is written. This module does not look at the logs.
 """
 
 from __future__ import annotations
@@ -51,12 +51,11 @@ class Identity:
     """The contents of the file that says which broker and cluster a log directory belongs to."""
 
     # `cluster_id` is empty until the broker first registers with a cluster. `cluster_epoch` is the latest
-    # cluster epoch seen, or 0. `boot_id` is the operating system's boot id when the logs were last opened.
+    # cluster epoch seen, or 0.
 
     directory_id: bytes
     broker_id: int
     cluster_id: str
-    boot_id: str
     cluster_epoch: int = 0
     has_journal: bool = False
 
@@ -69,11 +68,6 @@ class Claim:
     lock: DiskLock
     is_new: bool
     was_stopped_cleanly: bool
-    same_boot: bool
-    """Whether a broker has already opened this directory's logs since the machine last booted.
-
-    If so, no write can have been lost from the page cache.
-    """
 
 
 def claim(disk: Disk, path: Path, *, broker_id: int, rng: random.Random) -> Claim:
@@ -130,27 +124,6 @@ def bind_to_cluster(
     return bound
 
 
-def note_opened(disk: Disk, path: Path, identity: Identity) -> Identity:
-    """Store the current boot id in the identity file, once every log in the directory has been recovered.
-
-    Recovery uses the boot id to tell whether a power failure may have left incomplete writes. Storing it
-    earlier would hide such a failure from the next start, if this start were interrupted. Raises OSError.
-    """
-    opened = replace(identity, boot_id=read_boot_id(disk))
-    if opened == identity:
-        return identity
-    try:
-        _write(disk, path, opened)
-    except OSError as error:
-        if error.errno not in OUT_OF_SPACE:
-            raise
-        # The next start will assume a reboot and be more willing to treat damage as an incomplete write.
-        # A full disk must not keep the broker from serving its data.
-        _logger.warning("%s is full: could not record the boot id; the next start will assume a reboot", path)
-        return identity
-    return opened
-
-
 def note_journal(disk: Disk, path: Path, identity: Identity, *, exists: bool) -> Identity:
     """Store whether the directory has a journal, and return the new identity. Raises OSError."""
     noted = replace(identity, has_journal=exists)
@@ -163,16 +136,6 @@ def mark_clean(disk: Disk, path: Path) -> None:
     disk.write_file(path / CLEAN_NAME, seal([CLEAN_NAME]))
 
 
-def make_log_directory(disk: Disk, path: Path) -> None:
-    """Create the directory of one partition's log in a claimed log directory. Raises OSError.
-
-    If the log directory has vanished, the records would be stored where no later start looks for them.
-    """
-    if not disk.exists(path.parent / IDENTITY_NAME):
-        raise OSError(errno.ENOENT, "the directory has been moved, removed or unmounted")
-    disk.make_directories(path)
-
-
 def read_boot_id(disk: Disk) -> str:
     """Return the operating system's boot id, or an empty string if it has none."""
     try:
@@ -182,26 +145,19 @@ def read_boot_id(disk: Disk) -> str:
 
 
 def _take_over(disk: Disk, path: Path, lock: DiskLock, broker_id: int, rng: random.Random) -> Claim:
-    boot_id = read_boot_id(disk)
     found = read_identity(disk, path)
     if found is None:
         _check_empty(disk, path)
-        new = Identity(rng.randbytes(ID_BYTES), broker_id, cluster_id="", boot_id=boot_id)
+        new = Identity(rng.randbytes(ID_BYTES), broker_id, cluster_id="")
         _write(disk, path, new)
         disk.sync_directory(path.parent)
-        return Claim(new, lock, is_new=True, was_stopped_cleanly=True, same_boot=True)
+        return Claim(new, lock, is_new=True, was_stopped_cleanly=True)
     if found.broker_id != broker_id:
         raise DirectoryRefusedError(
             f"The log directory {path} belongs to broker {found.broker_id}, and this is broker {broker_id}. "
             f"Start it with id {found.broker_id}, or give this broker a directory of its own."
         )
-    return Claim(
-        identity=found,
-        lock=lock,
-        is_new=False,
-        was_stopped_cleanly=_take_clean_marker(disk, path),
-        same_boot=bool(boot_id) and found.boot_id == boot_id,
-    )
+    return Claim(found, lock, is_new=False, was_stopped_cleanly=_take_clean_marker(disk, path))
 
 
 def is_marked_clean(disk: Disk, path: Path) -> bool:
@@ -256,7 +212,6 @@ def _parse(lines: list[str]) -> Identity:
             directory_id=bytes.fromhex(fields["directory_id"]),
             broker_id=int(fields["broker_id"]),
             cluster_id=fields["cluster_id"],
-            boot_id=fields["boot_id"],
             cluster_epoch=int(fields.get("cluster_epoch", "0")),
             has_journal=title == _JOURNAL_TITLE,
         )
@@ -272,7 +227,7 @@ def _write(disk: Disk, path: Path, identity: Identity) -> None:
         f"directory_id {identity.directory_id.hex()}",
         f"broker_id {identity.broker_id}",
         f"cluster_id {identity.cluster_id}",
-        f"boot_id {identity.boot_id}",
+        "boot_id ",  # earlier releases require the field, and assume a reboot if it is empty
         f"cluster_epoch {identity.cluster_epoch}",
     ]
     disk.write_file(path / IDENTITY_NAME, seal(lines))

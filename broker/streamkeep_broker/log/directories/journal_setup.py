@@ -2,7 +2,7 @@
 
 The identity file says whether the directory has a journal. It says so only after the journal's file is
 durable, and before the first entry is written. A broker that would not replay the journal refuses such a
-directory, and a missing journal counts as damage.
+directory, and a missing journal counts as damage unless it was retired.
 """
 
 from __future__ import annotations
@@ -16,7 +16,12 @@ from streamkeep_broker.log.directories.directory import RESUME_FACTOR
 from streamkeep_broker.log.directories.journal_writer import Journal, JournalCounts
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal.file import JournalFile, create_journal, ring_blocks
-from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME, Header
+from streamkeep_broker.log.journal.format import (
+    BROKEN_JOURNAL_NAME,
+    JOURNAL_NAME,
+    RETIRED_JOURNAL_NAME,
+    Header,
+)
 from streamkeep_broker.log.journal.replay import replay_journal
 from streamkeep_common.seams import Disk
 
@@ -102,7 +107,17 @@ class JournalSetup:
             timer=volume.new_timer(),
             counts=self.counts,
             on_failure=volume.flush_failed,
+            on_full=volume.ran_out_of_space,
+            on_retired=partial(_retired, log_dir),
         )
+
+
+def _retired(log_dir: OpenDirectory) -> None:
+    """Leave the directory awaiting a replay, which records that it has no journal once there is room."""
+    _logger.warning(
+        "%s is too full to write its journal, and goes without one until it has room", log_dir.path
+    )
+    log_dir.journal = None
 
 
 def _remove(disk: Disk, directory: Path, *, is_broken: bool) -> None:
@@ -110,3 +125,4 @@ def _remove(disk: Disk, directory: Path, *, is_broken: bool) -> None:
         disk.rename(directory / JOURNAL_NAME, directory / BROKEN_JOURNAL_NAME)
     else:
         disk.remove_file(directory / JOURNAL_NAME)
+    disk.remove_file(directory / RETIRED_JOURNAL_NAME)

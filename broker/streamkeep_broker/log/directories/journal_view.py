@@ -10,7 +10,7 @@ from pathlib import Path
 
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError, is_marked_clean, read_identity
 from streamkeep_broker.log.directories.partition_name import parse_directory_name
-from streamkeep_broker.log.journal.file import read_journal
+from streamkeep_broker.log.journal.file import is_retired, read_journal
 from streamkeep_broker.log.journal.format import JOURNAL_NAME, Item, Key
 from streamkeep_broker.log.journal.replay import needs_replay
 from streamkeep_broker.log.journal.ring import DamagedJournalError, Run, runs_of
@@ -86,13 +86,14 @@ class JournalView:
         except DirectoryRefusedError:
             identity = None
         has_journal = identity.has_journal if identity else self._disk.exists(directory / JOURNAL_NAME)
-        if not has_journal or is_marked_clean(self._disk, directory):
+        if not has_journal or is_retired(self._disk, directory):
             return {}
         seen: list[str] = []
         while len(seen) == len(set(seen)) < READ_ATTEMPTS:
             try:
-                return read_journal(self._disk, directory, is_empty=False)[1].items
+                return read_journal(self._disk, directory)[1].items
             except DamagedJournalError as damage:
                 seen.append(str(damage))
-        self._damage[directory] = seen[-1]
+        if not is_marked_clean(self._disk, directory):
+            self._damage[directory] = seen[-1]
         return {}

@@ -20,12 +20,16 @@ from streamkeep_broker.log.journal.file import JournalFile
 from streamkeep_broker.log.journal.format import BLOCK_BYTES, Header, encode_forget
 from streamkeep_broker.log.journal.ring import Ring
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
+from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Worker
 from streamkeep_common.tasks import cancel_and_wait
 
 MAX_ENTRY_BYTES = MIB
 """Once an entry has this size, the remaining logs are synced instead, so that it stays quick to write."""
+
+RETIRE_RETRY_S = 1.0
 
 _logger = logging.getLogger(__name__)
 
@@ -44,6 +48,9 @@ class Journal:
     """Writes the journal of one log directory, which must be empty at first. Call it from the event loop.
 
     `on_failure` is called if a write fails. Nothing is written after that, or after a failed sync.
+
+    A file system that copies on write needs space even to overwrite. If it has none, `on_full` is called and
+    the journal is *retired*: its logs are synced, its file is removed, and `on_retired` is called.
     """
 
     def __init__(
@@ -56,6 +63,8 @@ class Journal:
         timer: FlushTimer,
         counts: JournalCounts,
         on_failure: Callable[[OSError], None],
+        on_full: Callable[[], None],
+        on_retired: Callable[[], None],
     ) -> None:
         self._file = file
         self._header = header
@@ -66,6 +75,8 @@ class Journal:
         self._timer = timer
         self._counts = counts
         self._on_failure = on_failure
+        self._on_full = on_full
+        self._on_retired = on_retired
         self._loop = asyncio.get_running_loop()
         self._is_open = True
         self._has_failed = False
@@ -76,11 +87,14 @@ class Journal:
         self._writing: asyncio.Future[None] | None = None
         self._ends: dict[PartitionLog, int] = {}
         """The end offsets of the logs in the entry that is being written."""
+        self._forgotten: set[PartitionLog] = set()
+        """Those of them that must not be flushed again."""
         self._live: dict[PartitionLog, int] = {}
         """The logs that a replay would write to, each with the number of its latest entry."""
         self._leaving: dict[PartitionLog, Callable[[], None]] = {}
         self._forgetting: asyncio.Task[None] | None = None
         self._checkpointing: asyncio.Task[None] | None = None
+        self._retiring: asyncio.Task[None] | None = None
 
     @property
     def used_bytes(self) -> int:
@@ -106,6 +120,13 @@ class Journal:
 
     def _begin(self) -> None:
         self._is_armed = False
+        try:
+            self._begin_entry()
+        except Exception as error:  # otherwise the waiting logs would hang
+            self._fail(error)
+
+    def _begin_entry(self) -> None:
+        assert self._writing is None, "one entry is written at a time, so a later one proves an earlier one"
         waiting, self._waiting = self._waiting, {}
         ring, live, ends = self._ring, self._live, self._ends
         room = ring.room_bytes(len(live))
@@ -119,6 +140,7 @@ class Journal:
                 self._counts.overflows += 1
                 self._flusher.request(log)
             else:
+                assert log not in self._leaving, "a forgotten log gets no item"
                 room, size = room - needed, size + len(item)
                 items.append(item)
                 ends[log], live[log] = log.begin_flush(), ring.tail
@@ -151,11 +173,14 @@ class Journal:
 
     def _finish(self, written: asyncio.Future[None]) -> None:
         ends, self._ends, self._writing = self._ends, {}, None
+        forgotten, self._forgotten = self._forgotten, set()
         if written.cancelled():  # only when the loop itself is torn down
             return
         if (error := written.exception()) is not None:
-            self._timer.abandon()
             self._fail(error)
+            (self._timer.abandon if self._has_failed else self._timer.end)()
+            self._waiting |= {log: None for log in ends if log not in forgotten}
+            self._arm()
             return
         self._timer.end()
         for log, end_offset in ends.items():
@@ -167,18 +192,42 @@ class Journal:
         self._arm()
 
     def _fail(self, error: BaseException) -> None:
-        self._is_open, self._has_failed = False, True
+        self._is_open = False
+        if isinstance(error, OSError) and error.errno in OUT_OF_SPACE and not self._flusher.failed:
+            self._retiring = self._retiring or asyncio.ensure_future(self._guard(self._retire))
+            return
+        self._has_failed = True
         if not isinstance(error, OSError):
             _logger.error("unexpected error in the journal", exc_info=error)
             error = OSError(errno.EIO, repr(error))
         self._on_failure(error)
+
+    async def _retire(self) -> None:
+        self._on_full()
+        await self._sync_segments(list(self._live))
+        while True:
+            try:
+                await self._worker.run(self._file.retire)
+                break
+            except OSError as error:
+                if error.errno not in (*OUT_OF_SPACE, *OUT_OF_DESCRIPTORS):
+                    raise
+            await asyncio.sleep(RETIRE_RETRY_S)
+        self._live, self._ring.head = {}, self._ring.tail
+        self._hand_over()
+        self._on_retired()
+
+    def _hand_over(self) -> None:
+        waiting, self._waiting, self._parked = self._waiting | self._parked, {}, {}
+        for log in waiting:
+            self._flusher.request(log)
 
     # --- checkpoints ---
 
     def begin_checkpoint(self) -> None:
         """Start freeing the entries that have been written, unless a checkpoint is running."""
         is_idle = self._checkpointing is None or self._checkpointing.done()
-        if is_idle and self.used_bytes and not self._has_failed:
+        if is_idle and self.used_bytes and not (self._has_failed or self._retiring):
             self._checkpointing = asyncio.ensure_future(self._guard(self._checkpoint))
 
     async def checkpoint(self) -> None:
@@ -197,7 +246,12 @@ class Journal:
     async def _sync_segments(self, logs: list[PartitionLog]) -> None:
         """Make the logs' items durable in their segments, including those of the entry being written."""
         await _ended(self._writing)
+        ends = {log: (log.flushed_end_offset, log.segments) for log in logs}
         await self._flusher.sync_journaled(logs)
+        assert all(
+            log.synced_end_offset >= end_offset or log.segments is not segments
+            for log, (end_offset, segments) in ends.items()
+        ), "an item is given up only once it is synced, unless its log was rebuilt in the meantime"
 
     async def _write_header(self, head: int) -> None:
         self._header = self._header._replace(head=head, written=self._ring.tail)
@@ -213,6 +267,8 @@ class Journal:
         """
         self._waiting.pop(log, None)
         self._parked.pop(log, None)
+        if log in self._ends:
+            self._forgotten.add(log)
         self._flusher.forget(log, partial(self._forget_items, log, then))
 
     def _forget_items(self, log: PartitionLog, then: Callable[[], None]) -> None:
@@ -227,6 +283,7 @@ class Journal:
         while self._leaving:
             leaving, self._leaving = self._leaving, {}
             await self._guard(partial(self._write_forgets, list(leaving)))
+            await _ended(self._retiring)
             for then in leaving.values():
                 then()
 
@@ -249,14 +306,13 @@ class Journal:
     async def empty(self) -> None:
         """Pass all further flushes to the flusher, and free every entry unless the disk fails."""
         self._is_open = False
-        waiting, self._waiting, self._parked = self._waiting | self._parked, {}, {}
-        for log in waiting:
-            self._flusher.request(log)
+        self._hand_over()
         try:
             await _ended(self._forgetting)
             await self.checkpoint()
+            await _ended(self._retiring)
         finally:
-            await cancel_and_wait(*filter(None, (self._forgetting, self._checkpointing)))
+            await cancel_and_wait(self._forgetting, self._checkpointing, self._retiring)
 
     async def close(self) -> None:
         """Close the file, once the writes that have begun have ended."""

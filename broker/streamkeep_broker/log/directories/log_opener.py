@@ -9,14 +9,19 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 
+from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.directories.open_logs import OpenLogs
 from streamkeep_broker.log.directories.startup import ClaimedDirectory, FoundLog, list_logs, recover_logs
 from streamkeep_broker.log.directories.volume import Removals, Volume
-from streamkeep_common.seams import Clock, Disk, Workers
+from streamkeep_broker.log.recovery.cached_pages import drop_unsealed_pages
+from streamkeep_broker.log.recovery.checkpoints import Checkpoint
+from streamkeep_broker.log.recovery.recovery import RecoveredLog
+from streamkeep_common.seams import Clock, Workers
 from streamkeep_common.settings import TopicSettings
 
 UNKNOWN_SETTINGS = TopicSettings.of({"retention_ms": "-1", "retention_bytes": "-1"})
@@ -37,7 +42,7 @@ class LogOpener:
         volumes: dict[int, Volume],
         logs: OpenLogs,
         journals: JournalSetup,
-        disk: Disk,
+        disk: ClaimedDisk,
         workers: Workers,
         clock: Clock,
         stall_ms: int,
@@ -46,6 +51,8 @@ class LogOpener:
         on_flush: Callable[[float], None],
         spare_descriptors: Callable[[], None],
     ) -> None:
+        self.found_lost_writes = False
+        """Whether recovery has truncated an incomplete write."""
         self._volumes = volumes
         self._logs = logs
         self._journals = journals
@@ -60,6 +67,7 @@ class LogOpener:
 
     def take(self, held: ClaimedDirectory) -> OpenDirectory:
         """Start using a log directory that this broker has locked, without opening its logs yet."""
+        self._disk.guard(held.directory.path, held.claim)
         # Directories on the same file system share one `Volume`.
         volume = self._volumes.get(held.file_system.id)
         if volume is None:
@@ -87,12 +95,12 @@ class LogOpener:
             await self._open_logs_of(log_dir)
         await self._flush_recovered(log_dirs)
         for log_dir in log_dirs:
-            await log_dir.note_opened()
             if log_dir.has_stale_checkpoints and not log_dir.directory.is_offline:
                 await log_dir.checkpoint()
 
     async def _open_logs_of(self, log_dir: OpenDirectory) -> None:
-        _warn_if_unclean(log_dir)
+        if not log_dir.claim.was_stopped_cleanly:
+            _logger.warning("%s was not shut down cleanly; running log recovery", log_dir.path)
         await log_dir.volume.measure()
         try:
             found = await log_dir.volume.run_blocking(partial(list_logs, self._disk, log_dir.path))
@@ -113,26 +121,31 @@ class LogOpener:
         A log stays closed if replaying the journal or recovering the log runs out of space or file
         descriptors, or if another directory now holds the same partition.
         """
-        recover = partial(
-            self._logs.recover,
-            UNKNOWN_SETTINGS,
-            clean=log_dir.claim.was_stopped_cleanly,
-            same_boot=log_dir.claim.same_boot,
-        )
         try:
             unreplayed = await self._journals.replay(log_dir)
             due = {name: found for name, found in self._due(log_dir).items() if name not in unreplayed}
+            recover = partial(self._recover, clean=log_dir.claim.was_stopped_cleanly)
             recovered = await recover_logs(log_dir.path, due, recover=recover, workers=self._workers)
         except OSError as error:
             log_dir.write_failed(error)
             return
         for name, log in recovered.logs.items():
+            self.found_lost_writes |= log.was_torn
             self._logs.add(log_dir, log_dir.unopened.pop(name).name, log, UNKNOWN_SETTINGS)
         for name, refusal in (unreplayed | recovered.refused).items():
             said = log_dir.write_failed(refusal)
             if not log_dir.logs_were_opened:
                 _logger.error("cannot open %s, will retry: %s", log_dir.path / name, said)
         log_dir.logs_were_opened = True
+
+    def _recover(
+        self, path: Path, checkpoint: Checkpoint, *, clean: bool, journaled_end: int
+    ) -> RecoveredLog:
+        if not clean:
+            drop_unsealed_pages(self._disk, path)
+        return self._logs.recover(
+            UNKNOWN_SETTINGS, path, checkpoint, clean=clean, journaled_end=journaled_end
+        )
 
     def _due(self, log_dir: OpenDirectory) -> dict[str, FoundLog]:
         return {
@@ -149,9 +162,3 @@ class LogOpener:
             log_dir.flush_unhurried()
         for volume in self._volumes.values():
             await volume.flusher.settle()
-
-
-def _warn_if_unclean(log_dir: OpenDirectory) -> None:
-    if not log_dir.claim.was_stopped_cleanly:
-        since = "" if log_dir.claim.same_boot else ", and the machine has rebooted since"
-        _logger.warning("%s was not shut down cleanly%s; running log recovery", log_dir.path, since)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
+from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.flusher import wake
 from streamkeep_broker.log.directories.identity import (
@@ -20,7 +21,6 @@ from streamkeep_broker.log.directories.identity import (
     bind_to_cluster,
     mark_clean,
     note_journal,
-    note_opened,
 )
 from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
@@ -43,6 +43,8 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 LOGS_PER_TURN = 500
 """How many logs to process before yielding to the event loop."""
 
+EPOCH_FILES_PER_TURN = 20
+
 _logger = logging.getLogger(__name__)
 
 
@@ -55,7 +57,7 @@ class OpenDirectory:
     """
 
     def __init__(
-        self, directory: LogDirectory, *, claim: Claim, volume: Volume, removals: Removals, disk: Disk
+        self, directory: LogDirectory, *, claim: Claim, volume: Volume, removals: Removals, disk: ClaimedDisk
     ) -> None:
         self.directory = directory
         self.claim = claim
@@ -145,17 +147,13 @@ class OpenDirectory:
             )
             self.orphaned = [name for name in self.orphaned if name not in gone]
 
-    async def note_opened(self) -> None:
-        """Store the machine's boot id in the directory, once all its logs have been recovered.
-
-        The next recovery uses it to detect a reboot. A write error marks the directory full or offline.
-        """
-        if not self.logs_were_opened or self.unopened or self.directory.is_offline:
-            return
+    async def check_claim(self) -> None:
+        """Take the directory offline if its path no longer leads to it. Open files would not show that."""
         try:
-            await self._change_identity(note_opened)
+            await self.volume.run_blocking(partial(self._disk.check, self.path))
         except OSError as error:
-            self.write_failed(error)
+            if self.directory.failed("A check of", error):
+                self.volume.on_change(self.directory)
 
     # --- writing ---
 
@@ -195,6 +193,19 @@ class OpenDirectory:
         """Schedule a low-priority flush of every log that has unflushed data."""
         for log in self.logs.values():
             self.flush_if_needed(log)
+
+    async def write_epochs(self) -> None:
+        """Update the logs' leader epoch files, without syncing them, for tools that read no segments."""
+        behind = [log for log in self.logs.values() if log.leader_epochs.has_unsaved]
+        for number, log in enumerate(behind, start=1):
+            try:
+                if self.logs.get(log.path.name) is log and not log.is_suspended:
+                    log.write_epochs()
+            except OSError as error:
+                self.write_failed(error)
+                return
+            if number % EPOCH_FILES_PER_TURN == 0:
+                await asyncio.sleep(0)
 
     def flush_if_needed(self, log: PartitionLog) -> None:
         """Schedule a low-priority flush of the log if it has unflushed data."""

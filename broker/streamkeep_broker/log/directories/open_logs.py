@@ -50,14 +50,11 @@ class OpenLogs:
         checkpoint: Checkpoint,
         *,
         clean: bool = False,
-        same_boot: bool = True,
         journaled_end: int = 0,
     ) -> RecoveredLog:
         """Recover the log in the directory `path` from its files. Blocking. Raises OSError.
 
         If `clean` is true, the last shutdown was clean, so saved state is loaded instead of scanning the log.
-        `same_boot` says that the machine has not rebooted since the log was last opened, so that no unflushed
-        write can have been lost.
         """
         return recover_log(
             self._disk,
@@ -65,7 +62,6 @@ class OpenLogs:
             path,
             checkpoint=checkpoint,
             clean=clean,
-            same_boot=same_boot,
             settings=settings,
             journaled_end=journaled_end,
         )

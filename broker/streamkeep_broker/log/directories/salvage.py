@@ -1,27 +1,34 @@
 """Reads the committed records in a partition directory that no broker uses, for `streamctl log restore`.
 
-It changes nothing and needs no broker. Blocking.
+It can also read those that a damaged journal has and the log lacks. It changes nothing and needs no broker.
+Blocking.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from streamkeep_broker.log.directories.journal_view import JournalView
-from streamkeep_broker.log.directories.partition_name import parse_directory_name
-from streamkeep_broker.log.directories.verify import Finding, read_segment
+from streamkeep_broker.log.directories.partition_name import parse_directory_name, parse_set_aside_name
+from streamkeep_broker.log.directories.verify import Finding, StoredBatch, read_segment
+from streamkeep_broker.log.journal.file import salvage_journal
+from streamkeep_broker.log.journal.format import Key
+from streamkeep_broker.log.journal.ring import DamagedJournalError
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, read_checkpoints
 from streamkeep_broker.log.segment.files import (
     FULL_TRUNCATION_NAME,
     LOG_SUFFIX,
+    MAX_OFFSET,
     REPLACE_NAME,
     START_SUFFIX,
     offset_of,
+    offset_path,
 )
 from streamkeep_common.records.frame import ABORT, CONTROL, TRANSACTIONAL
 from streamkeep_common.seams import Disk
-from streamkeep_proto.v1.records_pb2 import RecordBatch
+from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 
 
 class Salvage:
@@ -29,6 +36,9 @@ class Salvage:
 
     Raises OSError, or ValueError if the directory is not a complete and undamaged log.
     """
+
+    gaps: Sequence[range] = ()
+    """The offsets between the first and the last record that are lost. A log has none."""
 
     def __init__(self, disk: Disk, directory: Path) -> None:
         names = sorted(disk.list_directory(directory))
@@ -44,7 +54,9 @@ class Salvage:
             raise ValueError(f"the segments in {directory} were being replaced; use another replica")
         self._journals = JournalView(disk)
         if problem := self._journals.problem(directory):
-            raise ValueError(f"{problem}; use another replica, or a copy of this log's segments elsewhere")
+            raise ValueError(
+                f"{problem}; use another replica, a copy of this log's segments elsewhere, or --journal"
+            )
         self.end_offset = self._segments[0][0]
         self.start_offset = max(self.end_offset, _deleted_before(disk, directory, names))
         """Records below this offset were deleted, although the first batches may still contain some."""
@@ -64,15 +76,22 @@ class Salvage:
 
     def _survey(self) -> None:
         unfinished: dict[int, dict[int, int]] = {}  # record counts, by producer id and base offset
+        gap_ends = {gap.stop for gap in self.gaps}
         for batch in self._batches():
-            self.end_offset = batch.base_offset + batch.last_offset_delta + 1
+            if batch.base_offset in gap_ends:  # the gap may have held their markers
+                self._leave_undecided(unfinished)
+            self.end_offset = _end_of(batch)
             if batch.attributes & CONTROL:
                 ended = unfinished.pop(batch.producer_id, {})
                 if batch.attributes & ABORT:
                     self._left_out.update(ended)
             elif batch.attributes & TRANSACTIONAL:
                 unfinished.setdefault(batch.producer_id, {})[batch.base_offset] = batch.record_count
-        for counts in unfinished.values():
+        self._leave_undecided(unfinished)
+
+    def _leave_undecided(self, unfinished: dict[int, dict[int, int]]) -> None:
+        while unfinished:
+            _, counts = unfinished.popitem()
             self._left_out.update(counts)
             self.undecided += sum(counts.values())
 
@@ -84,8 +103,67 @@ class Salvage:
             for item in read_segment(self._disk, path, self._journals):
                 if isinstance(item, Finding):
                     raise ValueError(f"{item}; use another replica, or `streamctl log dump`")
-                expected = item.batch.base_offset + item.batch.last_offset_delta + 1
+                expected = _end_of(item.batch)
                 yield item.batch
+
+
+class JournalSalvage(Salvage):
+    """The batches of one log that are intact in a damaged journal, but are not in the log's `directory`.
+
+    The log may since have been copied from a replica, or have taken other records at the same offsets.
+    Raises OSError, or ValueError if the journal is unreadable or the directory is not named like a log.
+    """
+
+    def __init__(self, disk: Disk, directory: Path, journal: Path) -> None:
+        name = parse_directory_name(directory.name) or parse_set_aside_name(directory.name)
+        if name is None:
+            raise ValueError(f"the name of {directory} does not say which partition's records to look for")
+        names = disk.list_directory(directory)
+        self._found = _journaled_batches(disk, journal, name.key)
+        self.gaps = [
+            range(_end_of(before), batch.base_offset)
+            for before, batch in pairwise(self._found)
+            if _end_of(before) < batch.base_offset
+        ]
+        self.start_offset = self.end_offset = _deleted_before(disk, directory, names)
+        self.undecided = 0
+        self._left_out = set()
+        self._survey()
+        self._left_out.update(self._stored_in(disk, directory, names))
+
+    def _batches(self) -> Iterator[RecordBatch]:
+        return iter(self._found)
+
+    def _stored_in(self, disk: Disk, directory: Path, names: list[str]) -> Iterator[int]:
+        """Yield the base offsets of the journal's batches that the log has too."""
+        found = {batch.base_offset: batch for batch in self._found}
+        bases = sorted(base for name in names if (base := offset_of(name, LOG_SUFFIX)) is not None)
+        journals = JournalView(disk)
+        for base, end in pairwise([*bases, MAX_OFFSET]):
+            if found and end > self._found[0].base_offset and base < self.end_offset:
+                for item in read_segment(disk, offset_path(directory, base, LOG_SUFFIX), journals):
+                    if isinstance(item, StoredBatch) and found.get(item.batch.base_offset) == item.batch:
+                        yield item.batch.base_offset
+
+
+def _journaled_batches(disk: Disk, journal: Path, key: Key) -> list[RecordBatch]:
+    try:
+        items = salvage_journal(disk, journal)
+    except DamagedJournalError as damage:
+        raise ValueError(f"nothing can be read from {journal}: {damage}") from None
+    batches: list[RecordBatch] = []
+    for item in (each for each in items if each.key == key):
+        if not item.frames:
+            batches.clear()  # the log was synced, and then perhaps truncated
+        for batch in LogSegment.FromString(item.frames).batches:
+            while batches and _end_of(batches[-1]) > batch.base_offset:  # a lost entry had forgotten it
+                batches.pop()
+            batches.append(batch)
+    return batches
+
+
+def _end_of(batch: RecordBatch) -> int:
+    return batch.base_offset + batch.last_offset_delta + 1
 
 
 def _deleted_before(disk: Disk, directory: Path, names: list[str]) -> int:

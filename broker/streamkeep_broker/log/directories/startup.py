@@ -28,7 +28,7 @@ from streamkeep_broker.log.directories.partition_name import (
     parse_directory_name,
 )
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
-from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME
+from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME, RETIRED_JOURNAL_NAME
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.sealed_text import BrokenSealError
@@ -46,7 +46,16 @@ Several help, because scanning is mostly checksums in C and disk waits.
 """
 
 _OTHER_NAMES = frozenset(
-    {IDENTITY_NAME, LOCK_NAME, CLEAN_NAME, FILE_NAME, POSITION_NAME, JOURNAL_NAME, "lost+found"}
+    {
+        IDENTITY_NAME,
+        LOCK_NAME,
+        CLEAN_NAME,
+        FILE_NAME,
+        POSITION_NAME,
+        JOURNAL_NAME,
+        RETIRED_JOURNAL_NAME,
+        "lost+found",
+    }
 )
 
 _logger = logging.getLogger(__name__)
@@ -169,7 +178,11 @@ def list_logs(disk: Disk, path: Path) -> Found:
                 why,
             )
         elif name == BROKEN_JOURNAL_NAME:
-            _logger.warning("%s is a damaged journal that is no longer used; remove it", path / name)
+            _logger.warning(
+                "%s is a damaged journal that is no longer used; copy the records that no replica has with "
+                "`streamctl log restore --journal`, then remove it",
+                path / name,
+            )
         elif (parsed := parse_directory_name(name)) is not None:
             found.logs[name] = FoundLog(parsed, found.checkpoints.get(name, BEGINNING))
         elif name not in _OTHER_NAMES and name not in SHARD_DIRECTORIES and not name.endswith(".tmp"):

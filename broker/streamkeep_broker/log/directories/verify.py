@@ -107,6 +107,8 @@ def verify_path(disk: Disk, path: Path, journals: JournalView | None = None) -> 
         yield from _verify_partition(disk, path, names, journals)
         return
     for name in names:
+        if name == "lost+found":  # only root may read it
+            continue
         try:
             disk.list_directory(path / name)
         except NotADirectoryError:

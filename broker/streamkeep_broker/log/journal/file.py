@@ -10,16 +10,23 @@ from streamkeep_broker.log.journal.format import (
     BLOCK_BYTES,
     HEADER_COPIES,
     JOURNAL_NAME,
+    RETIRED_JOURNAL_NAME,
     RING_START,
     Header,
+    Item,
     decode_header,
     encode_entry,
     encode_header,
 )
-from streamkeep_broker.log.journal.ring import Contents, DamagedJournalError, read_ring
+from streamkeep_broker.log.journal.ring import Contents, DamagedJournalError, read_ring, salvage_ring
 from streamkeep_broker.log.segment.files import UNREADABLE
-from streamkeep_common.limits import MIB
+from streamkeep_broker.log.segment.frame_walk import Readable
+from streamkeep_broker.log.segment.segment_scan import PartlyReadableFile
+from streamkeep_common.limits import GIB, MIB
 from streamkeep_common.seams import Disk
+
+MAX_JOURNAL_BYTES = GIB
+"""The largest value of the setting `journal_bytes`."""
 
 
 def ring_blocks(size_bytes: int) -> int:
@@ -31,7 +38,7 @@ def create_journal(disk: Disk, directory: Path, header: Header) -> None:
     """Create an empty journal durably, in place of any other. After an OSError, it takes no space."""
     # Zeros are written rather than reserved, so that writing an entry changes none of the file's metadata.
     aside, size = directory / f"{JOURNAL_NAME}.tmp", header.blocks * BLOCK_BYTES
-    for path in (aside, directory / JOURNAL_NAME):
+    for path in (aside, directory / JOURNAL_NAME, directory / RETIRED_JOURNAL_NAME):
         disk.remove_file(path)
     try:
         with closing(disk.open(aside, create=True)) as file:
@@ -48,22 +55,47 @@ def create_journal(disk: Disk, directory: Path, header: Header) -> None:
     disk.sync_directory(directory)
 
 
-def read_journal(disk: Disk, directory: Path, *, is_empty: bool) -> tuple[Header, Contents]:
-    """Return the journal's header and live items. Raises DamagedJournalError.
+def retire_journal(disk: Disk, directory: Path) -> None:
+    """Remove a closed journal whose items are all durable in their segments. This writes no data block."""
+    disk.open(directory / RETIRED_JOURNAL_NAME, create=True).close()
+    disk.sync_directory(directory)
+    disk.remove_file(directory / JOURNAL_NAME)
+    disk.sync_directory(directory)
 
-    `is_empty` says that a clean shutdown has emptied the journal, so that its ring need not be read.
-    """
+
+def is_retired(disk: Disk, directory: Path) -> bool:
+    """Return whether the journal is missing because of `retire_journal`."""
+    return disk.exists(directory / RETIRED_JOURNAL_NAME) and not disk.exists(directory / JOURNAL_NAME)
+
+
+def salvage_journal(disk: Disk, path: Path) -> list[Item]:
+    """Return what `salvage_ring` finds in a journal's file, however damaged. Raises DamagedJournalError."""
+    with closing(disk.open(path)) as opened:
+        file = PartlyReadableFile(opened)
+        header = _read_header(file)
+        size = header.blocks * BLOCK_BYTES
+        if size > MAX_JOURNAL_BYTES:
+            raise DamagedJournalError(f"its header claims a ring of {size} bytes")
+        ring = file.read(RING_START, max(0, min(size, opened.size() - RING_START)))
+    return list(salvage_ring(header, ring.ljust(size, b"\0")))
+
+
+def _read_header(file: Readable) -> Header:
+    copies = [decode_header(file.read(at, BLOCK_BYTES)) for at in range(0, RING_START, BLOCK_BYTES)]
+    header = max(filter(None, copies), default=None)
+    if header is None:
+        raise DamagedJournalError("both copies of its header are invalid")
+    return header
+
+
+def read_journal(disk: Disk, directory: Path) -> tuple[Header, Contents]:
+    """Return the journal's header and live items. Raises DamagedJournalError."""
     try:
         with closing(disk.open(directory / JOURNAL_NAME)) as file:
-            copies = [decode_header(file.read(at, BLOCK_BYTES)) for at in range(0, RING_START, BLOCK_BYTES)]
-            header = max(filter(None, copies), default=None)
-            if header is None:
-                raise DamagedJournalError("both copies of its header are invalid")
+            header = _read_header(file)
             size = header.blocks * BLOCK_BYTES
             if file.size() != RING_START + size:
                 raise DamagedJournalError(f"it has {file.size()} bytes instead of {RING_START + size}")
-            if is_empty:
-                return header, Contents({}, header.head)
             return header, read_ring(header, file.read(RING_START, size))
     except FileNotFoundError as error:
         raise DamagedJournalError("the file is missing") from error
@@ -80,6 +112,8 @@ class JournalFile:
     """
 
     def __init__(self, disk: Disk, directory: Path, header: Header) -> None:
+        self._disk = disk
+        self._directory = directory
         self._file = disk.open_in_place(directory / JOURNAL_NAME)
         self._salt = header.salt
         self._ring_bytes = header.blocks * BLOCK_BYTES
@@ -100,9 +134,15 @@ class JournalFile:
         A power failure leaves one of them intact. If one decays later, the other does not lead back to
         entries that have been given up, whose logs may since have been truncated.
         """
+        assert header.head <= header.written <= header.head + header.blocks, "live entries fit in the ring"
         block = encode_header(header)
         for position in range(0, RING_START, BLOCK_BYTES):
             self._write(position, block)
+
+    def retire(self) -> None:
+        """Close and remove the journal, whose items must all be durable in their segments."""
+        self.close()
+        retire_journal(self._disk, self._directory)
 
     def close(self) -> None:
         self._file.close()

@@ -18,6 +18,8 @@ from crc32c import crc32c
 JOURNAL_NAME = "journal"
 BROKEN_JOURNAL_NAME = "journal.broken"
 """The name under which the latest damaged journal is kept for inspection."""
+RETIRED_JOURNAL_NAME = "journal.retired"
+"""An empty marker: if the journal is missing, it was removed on a full disk when no log depended on it."""
 
 BLOCK_BYTES = 4096
 """Each write covers whole blocks, so a power failure during one cannot damage an earlier one."""

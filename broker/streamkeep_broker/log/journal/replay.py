@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import groupby
 from pathlib import Path
 from typing import NamedTuple
 
 from streamkeep_broker.log.compaction.replacement import finish_replacement
 from streamkeep_broker.log.full_truncation import finish_full_truncation
-from streamkeep_broker.log.journal.file import JournalFile, read_journal
+from streamkeep_broker.log.journal.file import JournalFile, is_retired, read_journal
 from streamkeep_broker.log.journal.format import JOURNAL_NAME, Header, Item, Key, encode_forget
 from streamkeep_broker.log.journal.ring import Contents, DamagedJournalError, Ring, Run, runs_of
+from streamkeep_broker.log.recovery.cached_pages import drop_cached_pages
 from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import INCOMPLETE_NAME, LOG_SUFFIX, OUT_OF_SPACE, offset_path
 from streamkeep_broker.log.segment.segment_files import is_sealed
@@ -33,18 +34,23 @@ class Replayed(NamedTuple):
     refused: dict[str, OSError]
     """The logs that must stay closed until a replay finds the disk space or file descriptors for them."""
     header: Header | None
-    """The header of the emptied journal. It is None if the journal is damaged, or a log was refused."""
+    """The header of the emptied journal. It is None if the journal is damaged or retired, or a log was
+    refused."""
 
 
 def replay_journal(disk: Disk, directory: Path, logs: Mapping[Key, str], *, clean: bool) -> Replayed:
     """Replay the directory's journal into these logs, none of which is open, and give up all other items.
 
     If the journal is damaged, each log is marked as incomplete instead. `clean` says that the last shutdown
-    was clean, in which case the journal held nothing that could be lost.
+    was clean, in which case such damage has lost nothing. Live items are replayed regardless.
     """
     disk.sync_directory(directory)  # a killed process may not have synced the names that entries depend on
+    if is_retired(disk, directory):
+        return Replayed({}, {}, None)
+    with suppress(FileNotFoundError):  # `read_journal` reports that
+        drop_cached_pages(disk, directory / JOURNAL_NAME)
     try:
-        header, contents = read_journal(disk, directory, is_empty=clean)
+        header, contents = read_journal(disk, directory)
     except DamagedJournalError as damage:
         # Not even its valid entries are replayed, because the lost one may have forgotten their items.
         harm = "it was empty" if clean else "every log in the directory may have lost acknowledged records"
@@ -58,11 +64,22 @@ def replay_journal(disk: Disk, directory: Path, logs: Mapping[Key, str], *, clea
         if refused:
             _forget(file, header, contents, [key for key in contents.items if logs.get(key) not in refused])
             return Replayed(floors, refused, None)
-        # A whole lap is skipped, so that no new entry gets the number of one that was torn.
-        head = contents.tail + header.blocks
-        header = header._replace(head=head, written=head)
-        file.write_header(header)
-    return Replayed(floors, {}, header)
+        return Replayed(floors, {}, _give_up_entries(file, header, contents))
+
+
+def _give_up_entries(file: JournalFile, header: Header, contents: Contents) -> Header | None:
+    """Empty the journal and return its header, or retire it if the disk is too full even for that."""
+    # A whole lap is skipped, so that no new entry gets the number of one that was torn.
+    head = contents.tail + header.blocks
+    emptied = header._replace(head=head, written=head)
+    try:
+        file.write_header(emptied)
+    except OSError as error:
+        if error.errno not in OUT_OF_SPACE:
+            raise
+        file.retire()
+        return None
+    return emptied
 
 
 def replay_log(disk: Disk, path: Path, items: Sequence[Item]) -> None:

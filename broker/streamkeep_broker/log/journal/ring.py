@@ -49,9 +49,9 @@ class Ring:
 
     def take(self, body_bytes: int) -> int:
         """Return the number of a new entry whose items have `body_bytes` together."""
-        number = self.tail
-        self.tail += entry_blocks(body_bytes)
-        assert self.tail - self.head <= self.blocks, "an entry would overwrite a live one"
+        number, blocks = self.tail, entry_blocks(body_bytes)
+        assert number + blocks - self.head <= self.blocks, "an entry would overwrite a live one"
+        self.tail += blocks
         return number
 
 
@@ -87,6 +87,13 @@ def read_ring(header: Header, ring: bytes) -> Contents:
     if not is_torn_tail(header, ring, number):
         raise DamagedJournalError(f"entry {number} was written completely, but is invalid")
     return Contents(items, number)
+
+
+def salvage_ring(header: Header, ring: bytes) -> Iterator[Item]:
+    """Yield the items of every intact live entry, oldest first, whatever is lost between them."""
+    claimed = {claimed_number(ring, block) for block in range(header.blocks)}
+    for number in sorted(each for each in claimed if each >= header.head):
+        yield from decode_items(decode_entry(ring, header.salt, number) or b"")
 
 
 def is_torn_tail(header: Header, ring: bytes, number: int) -> bool:

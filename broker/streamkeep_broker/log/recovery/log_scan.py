@@ -17,17 +17,15 @@ from streamkeep_broker.log.segment.segment_index import SegmentIndex
 from streamkeep_broker.log.segment.segment_scan import Damage, SegmentScan
 
 
-def is_torn_tail(
-    *, offset: int, floor: int, followed: bool, sealed: bool, short: bool, same_boot: bool
-) -> bool:
+def is_torn_tail(*, offset: int, floor: int, followed: bool, sealed: bool, whole: bool) -> bool:
     """Return whether damage at `offset` is an incomplete write left by a crash, rather than corruption.
 
     It is corruption if the data was already flushed, which means that it is below `floor` or in or before a
     `sealed` segment. It is corruption if it is `followed` by a valid batch in the same file, because a crash
-    damages only the end of a file. If the machine has not rebooted (`same_boot`), the page cache has
-    survived, so the only damage that a crash explains is a file that ends partway through a batch (`short`).
+    damages only the end of a file. And it is corruption if the batch is `whole`, because a lost write leaves
+    a short file or zeros. That needs no reboot: a failed write-back or a detached volume does it too.
     """
-    return offset >= floor and not followed and not sealed and (short or not same_boot)
+    return offset >= floor and not followed and not sealed and not whole
 
 
 @dataclass(slots=True)
@@ -37,6 +35,7 @@ class Findings:
     defects: list[Defect] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     """Messages for the server's log."""
+    was_torn: bool = False
 
     def add_defect(self, defect: Defect, segment: Segment | None = None) -> None:
         """Report corruption, and mark it in `segment` so that those bytes are never served."""
@@ -50,7 +49,6 @@ class LogScan:
     """One recovery scan of a log's segments, up to the end or to an incomplete write left by a crash."""
 
     # Offsets below `floor` were durable, so damage there is corruption rather than an incomplete write.
-    # `same_boot` means that the machine has not rebooted since the log was written.
 
     def __init__(
         self,
@@ -59,14 +57,12 @@ class LogScan:
         findings: Findings,
         *,
         floor: int,
-        same_boot: bool,
         interval_bytes: int,
     ) -> None:
         self._files = files
         self._states = states
         self._findings = findings
         self._floor = floor
-        self._same_boot = same_boot
         self._interval_bytes = interval_bytes
         self.segments: list[Segment] = []
         """All segments of the log, including those that were not scanned."""
@@ -81,11 +77,11 @@ class LogScan:
         self.segments = [self._files.unread_segment(number) for number in range(start)]
         for number in range(start, len(self._files.bases)):
             if not self._scan_segment(number):
+                self._findings.was_torn = True
                 self._drop_segments(number + 1)
                 break
         self._seal(self.segments[start:-1])
-        if self._same_boot:  # a killed process may not have synced the rollback of a failed write
-            self.segments[-1].file.sync()
+        self.segments[-1].file.sync()  # the rollback of a failed write may not have been synced
 
     def _choose_start(self, recovery_point: int) -> int:
         """Return the index of the first segment that recovery must scan.
@@ -123,7 +119,7 @@ class LogScan:
             if isinstance(item, Frame):
                 self._apply_frame(segment, item)
             elif not item.is_unreadable and self._is_torn(
-                segment, offset=item.offset, followed=item.following is not None, short=item.is_short
+                segment, offset=item.offset, followed=item.following is not None, whole=item.is_whole
             ):
                 self._cut(segment, item)
                 return False
@@ -142,7 +138,7 @@ class LogScan:
         offset = before.next_offset
         if offset == base_offset:
             return True
-        if self._is_torn(before, offset=min(offset, base_offset), followed=False, short=offset < base_offset):
+        if self._is_torn(before, offset=min(offset, base_offset), followed=False):
             return False
         reason = f"expected offset {offset}, but the next segment starts at {base_offset}"
         self._findings.add_defect(Defect(before.path, before.size, before.size, offset, reason), before)
@@ -161,15 +157,14 @@ class LogScan:
         )
         self._states.apply_frame(header)
 
-    def _is_torn(self, segment: Segment, *, offset: int, followed: bool, short: bool) -> bool:
+    def _is_torn(self, segment: Segment, *, offset: int, followed: bool, whole: bool = False) -> bool:
         bases = self._files.bases
         return is_torn_tail(
             offset=offset,
             floor=self._floor,
             followed=followed,
             sealed=any(self._files.is_sealed(base) for base in bases if base >= segment.base_offset),
-            short=short,
-            same_boot=self._same_boot,
+            whole=whole,
         )
 
     def _keep(self, segment: Segment, damage: Damage) -> None:

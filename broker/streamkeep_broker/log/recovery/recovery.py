@@ -53,6 +53,8 @@ class RecoveredLog:
 
     It is 0 if there has been none, and None if the topic was never a mirror.
     """
+    was_torn: bool = False
+    """Whether an incomplete write was truncated."""
     defects: list[Defect] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     """Messages for the server's log about the problems found and the repairs made."""
@@ -65,15 +67,14 @@ def recover_log(
     *,
     checkpoint: Checkpoint,
     clean: bool,
-    same_boot: bool,
     settings: TopicSettings,
     journaled_end: int = 0,
 ) -> RecoveredLog:
     """Open the log in the directory `path`. An empty directory is a new log. Blocking. Raises OSError.
 
     `clean` means that the last shutdown was clean, so the saved state is loaded instead of scanning.
-    `same_boot` means that the machine has not rebooted since the log was last opened. `journaled_end` is
-    the end of the records that the directory's journal held, which must have been replayed.
+    `journaled_end` is the end of the records that the directory's journal held, which must have been
+    replayed.
     """
     finish_full_truncation(disk, path)
     finish_replacement(disk, path)
@@ -81,7 +82,7 @@ def recover_log(
     kept: list[DiskFile] = []
     try:
         floor = max(checkpoint.durable_floor, journaled_end)
-        recovery = _Recovery(disk, opened, path, checkpoint, settings, floor=floor, same_boot=same_boot)
+        recovery = _Recovery(disk, opened, path, checkpoint, settings, floor=floor)
         if recovery.is_of_new_log:
             recovery.truncate_fully(checkpoint.log_start_offset)
         elif not (clean and recovery.load()):
@@ -123,13 +124,11 @@ class _Recovery:
         settings: TopicSettings,
         *,
         floor: int,
-        same_boot: bool,
     ) -> None:
         self._disk = disk
         self._open_files = files
         self._path = path
         self._checkpoint = checkpoint
-        self._same_boot = same_boot
         self._interval_bytes = settings.index_interval_bytes
         self._floor = floor
         self._findings = Findings()
@@ -196,7 +195,6 @@ class _Recovery:
             self._states,
             self._findings,
             floor=self._floor,
-            same_boot=self._same_boot,
             interval_bytes=self._interval_bytes,
         )
         scan.run(self._checkpoint.recovery_point)
@@ -237,6 +235,7 @@ class _Recovery:
             closed_offset=self._closed_offset,
             compacted=compacted,
             cut_epoch=cut_epoch,
+            was_torn=self._findings.was_torn,
             defects=self._findings.defects,
             notes=self._findings.notes,
         )
@@ -283,7 +282,8 @@ class _Recovery:
         elif self._files.is_incomplete:
             reason = (
                 "acknowledged records may be missing here, because the journal could not restore them; if no "
-                f"other replica has them, stop the broker and remove {self._path / INCOMPLETE_NAME}"
+                f"other replica has them, stop the broker, remove {self._path / INCOMPLETE_NAME}, and then "
+                "see `streamctl log restore --journal`"
             )
         else:
             return

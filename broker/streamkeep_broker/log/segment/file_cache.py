@@ -11,7 +11,6 @@ import errno
 import threading
 from collections import OrderedDict
 from collections.abc import Sequence
-from itertools import islice
 from pathlib import Path
 
 from streamkeep_common.seams import Disk, DiskFile
@@ -37,6 +36,8 @@ class FileCache:
         self._lock = threading.Lock()
         self._open_files: OrderedDict[CachedFile, None] = OrderedDict()
         """The files that have a descriptor, least recently used first."""
+        self._synced_files: OrderedDict[CachedFile, None] = OrderedDict()
+        """Those of them without unsynced writes, and some that have been written since they were added."""
 
     def open(self, path: Path, *, create: bool = False) -> CachedFile:
         """Return a file that opens on first use, and is created then if `create` is set.
@@ -71,11 +72,13 @@ class FileCache:
                 opened = file.opened = self._open(file)
                 file.create = False
                 file.users += 1
-                self._open_files[file] = None
+                self._open_files[file] = self._synced_files[file] = None
                 self._shrink()
             else:
                 file.users += 1
                 self._open_files.move_to_end(file)
+                if file in self._synced_files:
+                    self._synced_files.move_to_end(file)
             return opened
 
     def append(self, file: CachedFile, buffers: Sequence[bytes]) -> None:
@@ -106,6 +109,8 @@ class FileCache:
         """Record that the file's first `version` writes have been synced to disk."""
         with self._lock:
             file.synced_version = max(file.synced_version, version)
+            if file.opened is not None:
+                self._synced_files[file] = None
 
     def close(self, file: CachedFile) -> None:
         """Close the file permanently. Its descriptor is closed once it is idle, even with unsynced writes."""
@@ -135,15 +140,25 @@ class FileCache:
 
         If `unsynced` is true, only files with unsynced writes are closed. Otherwise only synced files are.
         """
-        unused = (each for each in self._open_files if not each.users)
-        matching = (each for each in unused if (each.synced_version != each.version) == unsynced)
-        for file in list(islice(matching, count)):
+        chosen: list[CachedFile] = []
+        written: list[CachedFile] = []
+        for file in self._open_files if unsynced else self._synced_files:
+            if len(chosen) == count:
+                break
+            if (file.synced_version != file.version) != unsynced:
+                written.append(file)
+            elif not file.users:
+                chosen.append(file)
+        for file in () if unsynced else written:  # so that no later search passes them again
+            del self._synced_files[file]
+        for file in chosen:
             self._close_descriptor(file)
 
     def _close_descriptor(self, file: CachedFile) -> None:
         assert file.opened is not None
         opened, file.opened = file.opened, None
         del self._open_files[file]
+        self._synced_files.pop(file, None)
         opened.close()
 
 

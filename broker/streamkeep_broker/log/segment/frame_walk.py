@@ -81,6 +81,10 @@ class FrameWalk:
             raise BadFrameError(position, reason, header, is_short=True)
         return frame
 
+    def looks_like_header(self, position: int) -> bool:
+        """Return whether a header's field tags are at byte `position`, whatever its values and checksum."""
+        return _LOOKS_LIKE_HEADER.match(self._read(position, FRAME_HEADER_BYTES)) is not None
+
     def payload(self, frame: Frame) -> memoryview:
         """Return the batch's serialized records, after verifying their checksum. Raises BadFrameError."""
         header = frame.header

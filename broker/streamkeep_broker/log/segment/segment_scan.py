@@ -13,8 +13,10 @@ from streamkeep_broker.log.segment.frame_walk import (
     FrameWalk,
     Readable,
 )
-from streamkeep_common.limits import KIB
+from streamkeep_common.limits import KIB, MAX_MESSAGE_BYTES
 from streamkeep_proto.v1.records_pb2 import RecordBatch
+
+SECTOR_BYTES = 512
 
 PIECE_BYTES = 64 * KIB
 """The size of the pieces in which a file is reread after a read error.
@@ -38,8 +40,8 @@ class Damage(NamedTuple):
     offset: int
     """The offset that was expected at the start of the damaged range."""
     reason: str
-    is_short: bool
-    """Whether the file ends in the middle of the damaged batch."""
+    is_whole: bool
+    """Whether the range holds a batch of which nothing is missing, so that no lost write explains it."""
     following: Frame | None
     """The next batch that has a valid header and starts at or above the expected offset, if any."""
     is_unreadable: bool
@@ -99,7 +101,16 @@ class SegmentScan:
         end_position = self._size if following is None else following.position
         is_unreadable = self._file.has_hole(bad.position, end_position)
         reason = "the disk cannot read these bytes" if is_unreadable else bad.reason
-        return Damage(bad.position, end_position, self.offset, reason, bad.is_short, following, is_unreadable)
+        is_whole = not bad.is_short and self._is_whole(bad.position, end_position)
+        return Damage(bad.position, end_position, self.offset, reason, is_whole, following, is_unreadable)
+
+    def _is_whole(self, start: int, end: int) -> bool:
+        """Return whether a batch begins at `start`, and no sector reads as zeros, like an unwritten one."""
+        if not self._walk.looks_like_header(start):
+            return False
+        data = self._file.read(start, min(end - start, MAX_MESSAGE_BYTES))
+        sectors = range(-start % SECTOR_BYTES, len(data), SECTOR_BYTES)
+        return all(any(data[at : at + SECTOR_BYTES]) for at in sectors)
 
     def _search_start(self, bad: BadFrameError) -> int:
         """Return the byte position from which to search for the next valid batch after a damaged one.

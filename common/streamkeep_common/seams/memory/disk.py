@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from threading import RLock
 from typing import Final
@@ -132,7 +132,7 @@ class MemoryDisk:
             if path in self._locks:
                 raise _error(errno.EWOULDBLOCK, path)
             self.open(path, create=True).close()
-            lock = self._locks[path] = MemoryLock(self._locks, path)
+            lock = self._locks[path] = MemoryLock(self._locks, path, lambda: self._find(path))
             return lock
 
     def file_system(self, path: Path) -> MemoryFileSystem:
@@ -241,9 +241,14 @@ class MemoryFileSystem:
 class MemoryLock:
     """A file lock on a MemoryDisk; see `seams.DiskLock`."""
 
-    def __init__(self, locks: dict[Path, MemoryLock], path: Path) -> None:
+    def __init__(self, locks: dict[Path, MemoryLock], path: Path, find: Callable[[], object]) -> None:
         self._locks = locks
         self._path = path
+        self._find = find
+        self._locked = find()
+
+    def is_at_its_path(self) -> bool:
+        return self._find() is self._locked
 
     def release(self) -> None:
         if self._locks.get(self._path) is self:

@@ -29,13 +29,17 @@ _NOT_SUPPORTED = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
 class RealDisk:
-    """Implements `seams.Disk` on the machine's file systems."""
+    """Implements `seams.Disk` on the machine's file systems.
 
-    def __init__(self) -> None:
+    With `read_only`, `open` needs no write access, and its files refuse writes.
+    """
+
+    def __init__(self, *, read_only: bool = False) -> None:
         require_unix("keeping logs or state on disk")
+        self._access = os.O_RDONLY if read_only else os.O_RDWR | os.O_APPEND
 
     def open(self, path: Path, *, create: bool = False) -> RealFile:
-        flags = os.O_RDWR | os.O_APPEND | (os.O_CREAT if create else 0)
+        flags = self._access | (os.O_CREAT if create else 0)
         return RealFile(path, os.open(path, flags, _FILE_MODE))
 
     def open_in_place(self, path: Path) -> RealInPlaceFile:
@@ -87,10 +91,10 @@ class RealDisk:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, _FILE_MODE)
         try:
             try_lock(descriptor)
+            return RealLock(path, descriptor)
         except OSError:
             os.close(descriptor)
             raise
-        return RealLock(descriptor)
 
     def file_system(self, path: Path) -> RealFileSystem:
         return RealFileSystem(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
@@ -225,10 +229,18 @@ class RealInPlaceFile:
 class RealLock:
     """An exclusive file lock (flock). The kernel releases it when the process exits."""
 
-    __slots__ = ("_descriptor",)
+    __slots__ = ("_descriptor", "_locked", "_path")
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, path: Path, descriptor: int) -> None:
+        self._path = path
         self._descriptor = descriptor
+        self._locked = path.stat()  # the descriptor keeps another file from getting this inode
+
+    def is_at_its_path(self) -> bool:
+        try:
+            return os.path.samestat(self._path.stat(), self._locked)
+        except (FileNotFoundError, NotADirectoryError):
+            return False
 
     def release(self) -> None:
         if self._descriptor >= 0:

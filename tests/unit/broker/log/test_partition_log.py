@@ -331,13 +331,13 @@ async def test_durability_says_what_counts_as_acknowledged() -> None:
     assert log.high_watermark == 2
 
 
-async def test_a_flush_covers_the_files_that_changed_and_the_names_once() -> None:
+async def test_a_flush_covers_only_the_segment_even_in_a_new_leader_epoch() -> None:
     disk = make_disk()
     log = open_log(disk)
     append_values(log, VALUES[:3])
     target = log.flush_target()
-    assert [file.path.name for file in target.files] == [f"{0:020d}.log", "leader-epochs"]
-    assert list(target.directories) == [PATH]
+    assert [file.path.name for file in target.files] == [f"{0:020d}.log"]
+    assert list(target.directories) == []
     append_values(log, VALUES[3:5])
     assert target.end_offset == 3
     log.flushed(target.end_offset)
@@ -349,18 +349,19 @@ async def test_a_flush_covers_the_files_that_changed_and_the_names_once() -> Non
     assert log.flush_target().files == ()
 
 
-async def test_a_leader_epoch_that_finds_no_room_is_written_with_a_later_flush() -> None:
+async def test_a_leader_epoch_that_finds_no_room_is_written_later() -> None:
     disk = make_disk()
     log = open_log(disk)
     append_values(log, VALUES[:3])
     flush(disk, log)
     disk.set_capacity(disk.used() + 5)
     log.leader_epochs.assign(2, 3)
-    flush_once(disk, log)
+    log.write_epochs()
     size = disk.file_size(PATH / "leader-epochs")
     disk.set_capacity(1 << 30)
-    flush_once(disk, log)
+    log.write_epochs()
     assert disk.file_size(PATH / "leader-epochs") > size
+    disk.sync_all()
     disk.power_cut()
     assert list(open_log(disk, checkpoint=Checkpoint(0, 3, 3)).leader_epochs.starts) == [(1, 0), (2, 3)]
 

@@ -13,7 +13,6 @@ from tests.support.broker.logs import (
     append,
     append_values,
     flush,
-    flush_once,
     make_batch,
     make_disk,
     open_log,
@@ -77,6 +76,8 @@ async def test_an_epoch_without_records_survives_by_its_file() -> None:
     append_values(log, VALUES[:3])
     log.leader_epochs.assign(9, 3)
     flush(disk, log)
+    log.write_epochs()
+    disk.sync_all()
     disk.power_cut()
     log = open_log(disk, checkpoint=Checkpoint(0, 3, 3))
     assert list(log.leader_epochs.starts) == [(1, 0), (9, 3)]
@@ -88,11 +89,11 @@ async def test_a_torn_line_of_leader_epochs_does_not_spoil_the_next() -> None:
     append_values(log, VALUES[:3])
     flush(disk, log)
     log.leader_epochs.assign(2, 3)
-    flush(disk, log)
+    log.write_epochs()
     disk.cut_short(PATH / "leader-epochs", lost_bytes=3)
     log = open_log(disk, checkpoint=Checkpoint(0, 3, 3))
     log.leader_epochs.assign(3, 3)
-    flush_once(disk, log)
+    log.write_epochs()
     again = open_log(disk, checkpoint=Checkpoint(0, 3, 3))
     assert list(again.leader_epochs.starts) == [(1, 0), (3, 3)]
 
@@ -132,7 +133,7 @@ async def test_a_snapshot_that_a_power_cut_took_is_written_again_before_its_segm
             disk.remove_file(path)
     checkpoint = Checkpoint(log.log_start_offset, log.flushed_end_offset, log.high_watermark)
     disk.kill()
-    log = open_log(disk, checkpoint=checkpoint, same_boot=True)
+    log = open_log(disk, checkpoint=checkpoint)
     assert log.producers.check(7, 0, 0, 1) == (0, 1, NOW_MS)
 
 
@@ -146,7 +147,7 @@ async def test_a_snapshot_that_a_killed_process_left_in_memory_is_made_durable_b
     assert log.take_unneeded_segments(NOW_MS)
     checkpoint = Checkpoint(log.log_start_offset, log.flushed_end_offset, log.high_watermark)
     disk.kill()
-    log = open_log(disk, checkpoint=checkpoint, same_boot=True)
+    log = open_log(disk, checkpoint=checkpoint)
     flush(disk, log)
     append_values(log, VALUES[3:6])
     publish(disk, log)

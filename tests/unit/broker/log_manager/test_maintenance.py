@@ -26,6 +26,12 @@ class Home:
     def flush_unhurried(self) -> None:
         """Nothing to flush."""
 
+    async def write_epochs(self) -> None:
+        """Nothing to write."""
+
+    async def check_claim(self) -> None:
+        """It stays where it is."""
+
     async def checkpoint(self) -> None:
         self.checkpoints += 1
         if self._hangs:

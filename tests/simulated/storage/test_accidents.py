@@ -1,0 +1,102 @@
+"""Late mounts, failed flushes and full disks that copy on write lose nothing, and the disk comes back."""
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from streamkeep import Admin, Producer
+from tests.sim.journal import accidents
+from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write
+from tests.sim.journal.damage import JOURNAL, RECORDS
+from tests.sim.simulation import run_simulation
+from tests.sim.whole_cluster import WholeCluster
+from tests.support.broker.host import DISK1, MIB, TOPIC_ID, acknowledge, append, until_flushed
+from tests.unit.broker.simulated import simulated
+
+SCENES = {
+    "a late mount and an immediate restart": accidents.the_volume_is_mounted_late,
+    "a late mount and a later restart": partial(accidents.the_volume_is_mounted_late, running_s=11),
+    "a false marker": accidents.a_false_marker_is_left,
+    "a failed sync": accidents.a_flush_fails_before_a_restart,
+    "a failed entry": partial(accidents.a_flush_fails_before_a_restart, value=b"small"),
+    "a failed sync at a roll": partial(accidents.a_flush_fails_before_a_restart, segment_bytes=100_000),
+    "a sync after the last entry": accidents.a_sync_follows_the_last_entry,
+    "no room for an entry": accidents.the_journal_finds_no_room,
+}
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_no_acknowledged_record_is_lost_and_no_log_is_damaged(scene):
+    for seed in range(5):
+        run_simulation(seed, SCENES[scene])
+
+
+async def take_a_record(manager, log):
+    await until_flushed(log, append(manager, log, b"x"))
+
+
+async def checkpoint(manager, _log):
+    await manager.checkpoint()
+
+
+async def delete_the_log(manager, _log):
+    manager.delete(TOPIC_ID, 0)
+
+
+@pytest.mark.parametrize("write", [take_a_record, checkpoint, delete_the_log])
+def test_a_disk_that_is_too_full_for_its_journal_does_without_it_until_it_has_room(write):
+    async def story(sim):
+        host, manager, log = await fill_a_disk_that_copies_on_write(sim)
+        await write(manager, log)
+        await asyncio.sleep(3)
+        assert not manager.directories[0].is_offline and not host.disk.exists(JOURNAL)
+        assert host.disk.exists(log.path) == (write is not delete_the_log)
+        host.disk.set_capacity(64 * MIB, mount=DISK1)
+        await asyncio.sleep(3)
+        assert not manager.directories[0].reason and manager.open_directories[0].journal is not None
+        if write is not delete_the_log:
+            await acknowledge(manager, log, b"y")
+            host.die(power_cut=True)
+            expect(await host.start(), log.log_end_offset)
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_a_broker_starts_on_a_disk_that_is_too_full_to_empty_its_journal(sim):
+    host, manager, _ = await fill_a_disk_that_copies_on_write(sim)
+    host.disk.copies_on_write = False
+    await manager.stop()
+    host.die()
+    host.disk.copies_on_write = True
+    host.disk.set_capacity(host.disk.used(DISK1), mount=DISK1)
+    expect(await host.start(), RECORDS)
+
+
+def test_a_leader_that_finds_lost_writes_without_a_reboot_does_not_make_its_followers_lose_them():
+    async def story(sim):
+        cluster = WholeCluster(sim, brokers=2)
+        await cluster.start()
+        async with cluster.client() as client, Admin(client) as admin, Producer(client) as producer:
+            settings = {"durability": "os", "min_insync_replicas": 2}
+            await admin.create_topic("events", partitions=1, replication_factor=2, settings=settings)
+            await asyncio.sleep(1)
+            await producer.send_and_wait("events", LARGE)
+            leader, follower = (await admin.describe_topic("events")).partitions[0].replicas
+            host = cluster.brokers[leader]
+            (log,) = (each for each in host.machine.component.logs if each.topic == "events")
+            assert log.flushed_end_offset == 0
+            host.disk.fail("sync", under=log.path)  # the kernel's own write-back, of which nobody hears
+            with pytest.raises(OSError):
+                host.disk.open(log.segments[0].path).sync()
+            host.disk.heal()
+            for number in (follower, leader):
+                cluster.brokers[number].kill()
+            await asyncio.sleep(5)
+            for number in (leader, follower):
+                await cluster.start_broker(number)
+                await asyncio.sleep(2)
+            assert (await producer.send_and_wait("events", b"x")).offset == 1
+
+    run_simulation(1, story)
