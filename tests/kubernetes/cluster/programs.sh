@@ -11,6 +11,12 @@ if [ ! -x "$dir/env/bin/kubelet" ] || [ ! -x "$dir/env/bin/kustomize" ]; then
     'kubernetes=1.34' etcd coredns kustomize >"$dir/log/programs.log" 2>&1
   rm -rf "$dir/cache"
 fi
+# Added to the environment, because tests may be using its other programs.
+if [ ! -x "$dir/env/bin/helm" ]; then
+  MAMBA_ROOT_PREFIX=$dir/cache micromamba install -qy -p "$dir/env" -c conda-forge --freeze-installed \
+    'kubernetes-helm=4' >>"$dir/log/programs.log" 2>&1
+  rm -rf "$dir/cache"
+fi
 missing=()
 for package in containerd runc containernetworking-plugins iptables iproute2 busybox-static jq \
   buildah mmdebstrap prometheus; do

@@ -7,7 +7,7 @@ import sys
 import urllib.request
 from pathlib import Path
 
-LABEL = "topology.kubernetes.io/zone"
+LABEL = os.environ.get("ZONE_LABEL", "topology.kubernetes.io/zone")
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 

@@ -1,0 +1,32 @@
+# `make docs` copies deploy/k8s/overlays/production/read_zone.py here: do not edit.
+"""Writes the zone of this pod's node to a file: read_zone.py FILE. Pods cannot see the labels of their node."""
+
+import json
+import os
+import ssl
+import sys
+import urllib.request
+from pathlib import Path
+
+LABEL = os.environ.get("ZONE_LABEL", "topology.kubernetes.io/zone")
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+
+
+def main(file: Path) -> None:
+    node = os.environ["NODE_NAME"]
+    request = urllib.request.Request(
+        f"https://kubernetes.default.svc/api/v1/nodes/{node}",
+        headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
+    )
+    trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+    with urllib.request.urlopen(request, context=trusted, timeout=10) as response:
+        zone = json.load(response)["metadata"]["labels"].get(LABEL, "")
+    file.write_text(zone)
+    if zone:
+        print(f"node {node} is in zone {zone}")
+    else:
+        print(f"node {node} has no label {LABEL}: the broker has no rack, and replicas may share a zone")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

@@ -1,0 +1,40 @@
+"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|renew`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+
+from streamkeep import StreamkeepError
+from streamkeep_chart import guards, secrets
+from streamkeep_chart.kubernetes import ApiServer
+from streamkeep_chart.plan import JobError, Plan
+from streamkeep_chart.provision import provision
+from streamkeep_common.seams.real.clock import RealClock
+
+
+def run(job: str, plan: Plan) -> None:
+    if job == "provision":
+        asyncio.run(provision(plan, os.environ, Path("/passwords")))
+        return
+    namespace = ApiServer(plan.namespace)
+    now = datetime.fromtimestamp(RealClock().now_ms() / 1000, UTC)
+    if job == "renew":
+        secrets.issue_certificates(plan, namespace, now, allow_new_ca=False)
+        return
+    guards.check_trust(plan, namespace)
+    guards.check_names(plan, namespace)
+    asyncio.run(guards.check_removals(plan, namespace, os.environ))
+    if plan.trust == "chart":
+        secrets.issue_certificates(plan, namespace, now, allow_new_ca=plan.allow_new_ca)
+    secrets.create_passwords(plan, namespace)
+
+
+if __name__ == "__main__":
+    try:
+        run(sys.argv[1], Plan.parse(Path(__file__).with_name("plan.json").read_text(encoding="utf-8")))
+    except (JobError, StreamkeepError) as error:
+        sys.exit(f"Error: {error}")

@@ -1,0 +1,76 @@
+"""Reads and writes the objects of one namespace, with the pod's service account."""
+
+from __future__ import annotations
+
+import base64
+import json
+import ssl
+import urllib.error
+import urllib.request
+from collections.abc import Mapping
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Protocol
+
+from streamkeep_chart.plan import JobError
+
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+TIMEOUT_S = 30
+
+Resource = dict[str, Any]
+
+
+class Namespace(Protocol):
+    """`kind` is a core resource in the plural, such as `secrets`."""
+
+    def get(self, kind: str, name: str) -> Resource | None:
+        """Return the object, or None if it does not exist."""
+
+    def save(self, kind: str, resource: Resource) -> None:
+        """Create the object, or update one that `get` returned. Fails if somebody else has done so first."""
+
+
+class ApiServer:
+    """A namespace of the cluster in which this pod runs."""
+
+    def __init__(self, namespace: str) -> None:
+        self._url = f"https://kubernetes.default.svc/api/v1/namespaces/{namespace}"
+        self._trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+
+    def get(self, kind: str, name: str) -> Resource | None:
+        return self._request("GET", f"{kind}/{name}", None)
+
+    def save(self, kind: str, resource: Resource) -> None:
+        if "resourceVersion" in resource["metadata"]:
+            self._request("PUT", f"{kind}/{resource['metadata']['name']}", resource)
+        else:
+            self._request("POST", kind, resource)
+
+    def _request(self, method: str, path: str, body: Resource | None) -> Resource | None:
+        token = (ACCOUNT / "token").read_text(encoding="ascii")
+        request = urllib.request.Request(
+            f"{self._url}/{path}",
+            data=None if body is None else json.dumps(body).encode(),
+            headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
+            method=method,
+        )
+        try:
+            with urllib.request.urlopen(request, context=self._trusted, timeout=TIMEOUT_S) as response:
+                return dict(json.load(response))
+        except urllib.error.HTTPError as error:
+            if method == "GET" and error.code == HTTPStatus.NOT_FOUND:
+                return None
+            reason = error.read().decode(errors="replace")
+            raise JobError(f"Kubernetes refused {method} {path}: {reason}") from None
+        except OSError as error:
+            raise JobError(f"Kubernetes' API server did not answer {method} {path}: {error}") from None
+
+
+def secret_files(secret: Resource | None) -> dict[str, bytes]:
+    """Return the contents of a secret by key. A missing secret has none."""
+    return {key: base64.b64decode(text) for key, text in (secret or {}).get("data", {}).items()}
+
+
+def secret_data(files: Mapping[str, bytes]) -> dict[str, str]:
+    """Return the `data` of a secret with these contents."""
+    return {key: base64.b64encode(content).decode() for key, content in files.items()}

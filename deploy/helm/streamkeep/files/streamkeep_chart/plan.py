@@ -1,0 +1,61 @@
+"""What a release's values ask of its jobs. The template `streamkeep.plan` writes it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+
+class JobError(Exception):
+    """A job has failed or refuses a change. The message says what the user can do."""
+
+
+@dataclass(frozen=True)
+class Certificate:
+    """The certificate of a role. Clients are given the `required` names; `names` adds other spellings."""
+
+    role: str
+    secret: str
+    required: list[str]
+    names: list[str]
+
+
+@dataclass(frozen=True)
+class User:
+    name: str
+    secret: str
+    is_generated: bool
+    update_password: bool
+
+
+@dataclass(frozen=True)
+class Plan:
+    """`trust` says where the CA comes from. `acls` and `quotas` have the form of the values."""
+
+    name: str
+    namespace: str
+    coordinators: int
+    brokers: int
+    trust: str
+    allow_new_ca: bool
+    certificates: list[Certificate]
+    outside_secret: str
+    outside_names: list[str]
+    users: list[User]
+    acls: list[dict[str, Any]]
+    quotas: list[dict[str, Any]]
+    tier_url: str
+    topics: dict[str, dict[str, Any]]
+
+    @classmethod
+    def parse(cls, text: str) -> Plan:
+        fields = json.loads(text)
+        fields["certificates"] = [Certificate(**each) for each in fields["certificates"]]
+        fields["users"] = [User(**each) for each in fields["users"]]
+        return cls(**fields)
+
+    @property
+    def streamctl(self) -> str:
+        """How the user runs `streamctl` as the admin."""
+        return f"kubectl -n {self.namespace} exec {self.name}-coordinator-1 -- streamctl"

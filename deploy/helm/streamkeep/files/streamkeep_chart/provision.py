@@ -1,0 +1,158 @@
+"""Makes the cluster match the values: its servers, users, ACLs, quotas, bucket and topics.
+
+Every step can be repeated, and none deletes a topic, user, ACL or quota. A failed step does not stop the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from streamkeep import AuthenticationFailedError, Password, StreamkeepError
+from streamkeep_chart.connection import connect
+from streamkeep_chart.plan import JobError, Plan, User
+from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
+
+RETRY_S = 1
+TIMEOUT = "--timeout=120"
+ROLLOUT_TIMEOUT = "--timeout=600"
+"""For commands that depend on pods which the same upgrade starts, restarts or stops."""
+ACL_RESOURCES = {
+    "topics": "topic",
+    "groups": "group",
+    "transactionalIds": "transactional-id",
+    "subjects": "subject",
+}
+
+
+async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path) -> None:
+    """`passwords` has a file for each user, named by its position. Raises JobError with all failures."""
+    cluster = await _wait_for_brokers(plan, environment)
+    failures = [
+        f"broker {each.broker_id} has replicas but no pod: set brokers.count to at least {each.broker_id}"
+        for each in cluster.brokers
+        if each.broker_id > plan.brokers and each.replicas
+    ]
+    for index, user in enumerate(plan.users):
+        try:
+            await _apply_user(user, Password(user.name, file=passwords / str(index)), environment)
+        except (JobError, StreamkeepError, ValueError) as error:
+            failures.append(f"user {user.name}: {error}")
+    with tempfile.TemporaryDirectory() as folder:
+        topics = Path(folder, "topics.toml")
+        topics.write_text(topics_file(plan), encoding="utf-8")
+        for command in (*_declared(plan, topics), *_membership(plan, cluster)):
+            if not await _streamctl(command, environment):
+                failures.append(f"streamctl {' '.join(command)} failed; its error is above")
+    if failures:
+        raise JobError("\n".join(["not everything was applied:", *failures]))
+    print("Everything is applied.")
+
+
+async def _wait_for_brokers(plan: Plan, environment: Mapping[str, str]) -> DescribeClusterResponse:
+    """Wait until all brokers have registered. A topic that is created earlier would get too few replicas."""
+    said = ""
+    while True:
+        try:
+            async with connect(environment) as admin:
+                cluster = await admin.describe_cluster()
+        except StreamkeepError as error:
+            obstacle = f"the cluster: {error}"
+        else:
+            missing = set(range(1, plan.brokers + 1)) - {each.broker_id for each in cluster.brokers}
+            if not missing and not cluster.stale:
+                return cluster
+            obstacle = "a quorum" if cluster.stale else f"the brokers {sorted(missing)}"
+        if obstacle != said:
+            print(f"Waiting for {obstacle}")
+            said = obstacle
+        await asyncio.sleep(RETRY_S)
+
+
+async def _apply_user(user: User, password: Password, environment: Mapping[str, str]) -> None:
+    if not await _exists(user, environment):
+        verb = "create"
+    elif await _is_accepted(password, environment):
+        return  # Setting the same password again would disconnect the user's clients.
+    elif user.update_password:
+        verb = "set-password"
+    else:
+        raise JobError(
+            f"its password differs from the one in the secret {user.secret}, and was left unchanged. "
+            "Correct the secret, or set updatePassword: true for this user"
+        )
+    command = ["user", verb, f"--new-password-file={password.file}", TIMEOUT, "--", user.name]
+    if not await _streamctl(command, environment):
+        raise JobError(f"`user {verb}` failed; its error is above")
+
+
+async def _exists(user: User, environment: Mapping[str, str]) -> bool:
+    async with connect(environment) as admin:
+        return user.name in await admin.list_users()
+
+
+async def _is_accepted(password: Password, environment: Mapping[str, str]) -> bool:
+    try:
+        async with connect(environment, password) as admin:
+            await admin.who_am_i()
+    except AuthenticationFailedError:
+        return False
+    return True
+
+
+def _declared(plan: Plan, topics: Path) -> Iterator[list[str]]:
+    """Yield the commands for what the values list. A topic can be tiered only once there is a bucket."""
+    for acl in plan.acls:
+        yield ["acl", "add", acl["principal"], *_acl_options(acl), TIMEOUT]
+    for quota in plan.quotas:
+        options = {name.replace("clientId", "client-id"): value for name, value in quota.items()}
+        principal = [options.pop("principal")] if "principal" in options else []
+        yield ["quota", "set", *principal, *(f"--{name}={value}" for name, value in options.items()), TIMEOUT]
+    if plan.tier_url:
+        yield ["tier", "enable", plan.tier_url, ROLLOUT_TIMEOUT]
+    if plan.topics:
+        yield ["topic", "apply", str(topics), TIMEOUT]
+
+
+def _acl_options(acl: Mapping[str, Any]) -> Iterator[str]:
+    yield f"--role={acl['role']}" if "role" in acl else f"--operation={','.join(acl['operations'])}"
+    for key, option in ACL_RESOURCES.items():
+        yield from (f"--{option}={name}" for name in acl.get(key, ()))
+    yield from (f"--{flag}" for flag in ("cluster", "prefix", "deny") if acl.get(flag))
+    if "host" in acl:
+        yield f"--host={acl['host']}"
+
+
+def _membership(plan: Plan, cluster: DescribeClusterResponse) -> Iterator[list[str]]:
+    """Yield the commands that add new coordinators to the quorum, and unregister the removed brokers."""
+    members = {each.coordinator_id for each in cluster.coordinators}
+    for number in range(1, plan.coordinators + 1):
+        if number not in members:
+            address = f"{plan.name}-coordinator-{number}.{plan.namespace}.svc:7101"
+            yield ["quorum", "add", str(number), address, ROLLOUT_TIMEOUT]
+    for each in cluster.brokers:
+        if each.broker_id > plan.brokers and not each.replicas:
+            yield ["broker", "decommission", str(each.broker_id), "--yes", ROLLOUT_TIMEOUT]
+
+
+def topics_file(plan: Plan) -> str:
+    """Return the input of `streamctl topic apply`. JSON's strings and integers are also TOML's."""
+    lines = []
+    for name, topic in plan.topics.items():
+        lines.append(f"[topics.{json.dumps(name)}]")
+        lines += [f"{key} = {value}" for key, value in topic.items() if key != "settings"]
+        lines += [f"settings.{key} = {json.dumps(text)}" for key, text in topic["settings"].items()]
+    return "\n".join(lines) + "\n"
+
+
+async def _streamctl(arguments: list[str], environment: Mapping[str, str]) -> bool:
+    print("streamctl", *arguments, flush=True)
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "streamctl", *arguments, stdin=asyncio.subprocess.DEVNULL, env=environment
+    )
+    return await process.wait() == 0

@@ -1,0 +1,56 @@
+{{- /* Refuses combinations of values that the schema cannot describe well. */ -}}
+{{- $values := .Values -}}
+
+{{- with $values.outside }}{{ if .enabled -}}
+{{- if not .host }}{{ fail "outside.enabled needs outside.host, such as {role}-{id}.shop.example.com" }}{{ end -}}
+{{- if not (or .kafka .streamkeep) }}{{ fail "outside.enabled needs outside.kafka or outside.streamkeep" }}{{ end -}}
+{{- if and .loadBalancer (ne .type "LoadBalancer") }}{{ fail "outside.loadBalancer needs outside.type LoadBalancer" }}{{ end -}}
+{{- $hosts := list -}}
+{{- range (include "streamkeep.servers" $ | fromJson).servers }}{{ if .outside }}{{ $hosts = append $hosts .host }}{{ end }}{{ end -}}
+{{- if and (eq .type "LoadBalancer") (ne (len $hosts) (len (uniq $hosts))) -}}
+{{- fail "each server has its own load balancer, so outside.host must contain {pod}, or {role} and {id}" -}}
+{{- end -}}
+{{- end }}{{ end -}}
+
+{{- if not $values.security.enabled -}}
+{{- range $name, $isSet := dict
+  "users" $values.users
+  "acls" $values.acls
+  "console.enabled" $values.console.enabled
+  "outside.tlsSecret" $values.outside.tlsSecret
+  "security.oidc.issuer" $values.security.oidc.issuer -}}
+{{- if $isSet }}{{ fail (printf "%s needs security.enabled" $name) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- with $values.security.oidc }}{{ if and .serviceAccounts (not .issuer) -}}
+{{- fail "security.oidc.serviceAccounts needs security.oidc.issuer" -}}
+{{- end }}{{ end -}}
+{{- with $values.certificates -}}
+{{- if and .issuerRef (ne .source "certManager") }}{{ fail "certificates.issuerRef needs certificates.source certManager" }}{{ end -}}
+{{- if and .secrets (ne .source "existing") }}{{ fail "certificates.secrets needs certificates.source existing" }}{{ end -}}
+{{- end -}}
+
+{{- if and $values.console.enabled (not $values.console.url) }}{{ fail "console.enabled needs console.url" }}{{ end -}}
+{{- if and $values.tier.enabled (not $values.tier.url) }}{{ fail "tier.enabled needs tier.url" }}{{ end -}}
+{{- if and $values.backup.enabled (not $values.tier.enabled) }}{{ fail "backup.enabled needs tier.enabled" }}{{ end -}}
+{{- with $values.mirror }}{{ if and .enabled (not (and .link.name .link.topics .link.source)) -}}
+{{- fail "mirror.enabled needs mirror.link with a name, topics and a source" -}}
+{{- end }}{{ end -}}
+
+{{- range $kind := list "topics" "users" -}}
+{{- $names := list -}}
+{{- range get $values $kind -}}
+{{- if has .name $names }}{{ fail (printf "%s lists %q twice" $kind .name) }}{{ end -}}
+{{- $names = append $names .name -}}
+{{- end -}}
+{{- end -}}
+{{- range $values.topics -}}
+{{- if gt (int .replicationFactor) (int $values.brokers.count) -}}
+{{- fail (printf "topic %q has replicationFactor %v, but brokers.count is %v" .name .replicationFactor $values.brokers.count) -}}
+{{- end -}}
+{{- end -}}
+{{- range $values.users -}}
+{{- if not (or .passwordSecret (regexMatch "^[a-z0-9]+([.-][a-z0-9]+)*$" .name)) -}}
+{{- fail (printf "user %q needs a passwordSecret, because its name cannot be part of a secret's name" .name) -}}
+{{- end -}}
+{{- end -}}

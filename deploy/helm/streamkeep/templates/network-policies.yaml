@@ -1,0 +1,39 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $peers := .Values.networkPolicy }}
+{{- $clients := list }}
+{{- with $peers.clients }}
+{{- $clients = append . (dict "podSelector" (dict "matchLabels" (include "streamkeep.releaseSelector" $ | fromYaml))) }}
+{{- end }}
+{{- $open := dict
+  "coordinator" (dict "clients" (list 7101) "monitoring" (list 7109))
+  "broker" (dict "clients" (list 7201 7202 9092) "monitoring" (list 7209)) }}
+{{- range $component, $ports := dict
+  "registry" (dict "clients" (list 8081))
+  "console" (dict "ingress" (list 7100))
+  "connect" (dict "monitoring" (list 7309))
+  "mirror" (dict "monitoring" (list 7409)) }}
+{{- if (get $.Values $component).enabled }}{{ $_ := set $open $component $ports }}{{ end }}
+{{- end }}
+{{- range $server := (include "streamkeep.servers" . | fromJson).servers }}
+{{- $ports := list }}
+{{- range .outside }}{{ $ports = append $ports .port }}{{ end }}
+{{- if $ports }}{{ $_ := set (get $open .role) "outside" $ports }}{{ end }}
+{{- end }}
+{{- range $component, $rules := $open }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ include "streamkeep.metadata" (list $ $component $component) }}
+spec:
+  podSelector:
+    matchLabels: {{- include "streamkeep.selector" (list $ $component) | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+  {{- range $kind, $ports := $rules }}
+  - ports: [{{ range $ports }}{port: {{ . }}}, {{ end }}]
+    {{- with eq $kind "clients" | ternary $clients (get $peers $kind) }}
+    from: {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}

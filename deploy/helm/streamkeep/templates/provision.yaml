@@ -1,0 +1,26 @@
+{{- /*
+Applies the topics, users and ACLs. It is not a hook: `--wait` and Argo CD run later hooks only when all pods are ready,
+and the components, like an application that depends on this chart, are not ready without what this job creates.
+*/ -}}
+{{- define "streamkeep.pod.provision" -}}
+{{- $sources := list -}}
+{{- range $index, $user := (include "streamkeep.plan" . | fromJson).users -}}
+{{- $sources = append $sources (dict "secret" (dict "name" .secret "items" (list (dict "key" "password" "path" (toString $index))))) -}}
+{{- end -}}
+{{- $passwords := dict "name" "passwords" "projected" (dict "defaultMode" 0440 "sources" $sources) -}}
+certificate: admin
+{{ include "streamkeep.jobPod" (empty $sources | ternary (list . "provision") (list . "provision" $passwords)) }}
+{{- end -}}
+
+{{- $program := include "streamkeep.jobProgram" (list . "provision" dict) -}}
+{{- $pod := include "streamkeep.pod" (list . "provision" .Values.jobs) -}}
+{{- /* A Job cannot be changed or run again, so each revision has its own. Under Argo CD the revision is always 1. */ -}}
+{{- $suffix := print .Release.Revision $program $pod | sha256sum | trunc 8 -}}
+{{ $program }}
+---
+apiVersion: batch/v1
+kind: Job
+{{ include "streamkeep.metadata" (list . "provision" (print "provision-" $suffix)) }}
+spec:
+  backoffLimit: 3
+  template: {{- $pod | nindent 4 }}

@@ -1,0 +1,32 @@
+{{- define "streamkeep.pod.registry" -}}
+{{- $probe := printf "httpGet: {path: /, port: http%s}" (.Values.security.enabled | ternary ", scheme: HTTPS" "") -}}
+certificate: registry
+tmp: 64Mi
+{{ include "streamkeep.spread" (list . "registry" "kubernetes.io/hostname") }}
+containers:
+- name: registry
+  {{- if .Values.security.enabled }}
+  args: [registry, run, --listen, "0.0.0.0:8081", --login, --https-certificate-file, /tls/tls.crt, --https-key-file, /tls/tls.key]
+  {{- else }}
+  args: [registry, run, --listen, "0.0.0.0:8081", --insecure]
+  {{- end }}
+  env: [{{ include "streamkeep.bootstrapVariable" . }}]
+  ports: [{name: http, containerPort: 8081}]
+  # It listens once it has read its topic, and stays ready while the cluster is down, to serve known ids.
+  startupProbe: { {{- $probe }}, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 300}
+  livenessProbe: { {{- $probe }}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+  readinessProbe: { {{- $probe }}, periodSeconds: 5, timeoutSeconds: 5}
+{{- end -}}
+
+{{- if .Values.registry.enabled }}
+{{ include "streamkeep.deployment" (list . "registry") }}
+---
+apiVersion: v1
+kind: Service
+{{ include "streamkeep.metadata" (list . "registry" "registry") }}
+spec:
+  selector: {{- include "streamkeep.selector" (list . "registry") | nindent 4 }}
+  ports: [{name: http, port: 8081}]
+---
+{{ include "streamkeep.disruptionBudget" (list . "registry") }}
+{{- end }}

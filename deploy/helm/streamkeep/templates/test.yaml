@@ -1,0 +1,16 @@
+{{- define "streamkeep.pod.test" -}}
+certificate: admin
+restartPolicy: Never
+tmp: 16Mi
+containers:
+- name: health
+  args: [cluster, health, --wait, --timeout, "60"]
+  env: [{{ include "streamkeep.bootstrapVariable" . }}]
+{{- end -}}
+
+{{- $pod := include "streamkeep.pod" (list . "test" .Values.jobs) | fromYaml -}}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+apiVersion: v1
+kind: Pod
+{{ include "streamkeep.metadata" (list . "test" "test" $pod.metadata (dict "annotations" $hook)) }}
+spec: {{- toYaml $pod.spec | nindent 2 }}
