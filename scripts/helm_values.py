@@ -132,7 +132,9 @@ DEFINITIONS: dict[str, Schema] = {
         | needs("oneOf", "role", "operations")
     ),
     "quotas": array(
-        record(principal=PRINCIPAL, clientId=TEXT, produce=SIZE, fetch=SIZE, requests=COUNT, connections=COUNT)
+        record(
+            principal=PRINCIPAL, clientId=TEXT, produce=SIZE, fetch=SIZE, requests=COUNT, connections=COUNT
+        )
         | needs("anyOf", "principal", "clientId")
     ),
     # The link file becomes a ConfigMap, so it takes passwords and tokens only as files.

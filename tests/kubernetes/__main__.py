@@ -1,8 +1,8 @@
-"""`make kubernetes`: the manifests on a real Kubernetes, with a client that writes and reads through all of
-it.
+"""`make kubernetes`: the manifests and the chart on a real Kubernetes, with a client that writes and reads
+through all of it.
 
 It makes a cluster of three nodes in namespaces of this machine, or uses that of KUBECONFIG, whose nodes
-need the image streamkeep:VERSION. TRIALS=all tries everything, and takes about twelve minutes;
+need the image streamkeep:VERSION. TRIALS=all tries everything, and takes about twenty minutes;
 STRICT=1 fails if a stall is longer than it may be on a machine that does nothing else.
 """
 
@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 
-from tests.kubernetes import changes, container, orderly, replicas, used
+from tests.kubernetes import changes, chart, container, orderly, replicas, used
 from tests.kubernetes.client import Client, Step
 from tests.kubernetes.cluster import FOLDER, Cluster, KubectlError, OwnKubernetes, UsersKubernetes, say
 from tests.kubernetes.connect import connect
@@ -26,6 +26,7 @@ from tests.kubernetes.security import security
 
 ASKED = os.environ.get("TRIALS", "")
 UNDER_LOAD = {
+    "release": changes.leave_release,
     "versions": changes.change_version,
     "security": security,
     "outside": orderly.open_outside,
@@ -37,12 +38,18 @@ UNDER_LOAD = {
     "volumes": changes.lose_volumes,
     "node": changes.lose_node,
 }
-SIDE_BY_SIDE = {"replicas": replicas.keep_servers, "connect": connect, "uid": random_uid}
+SIDE_BY_SIDE = {
+    "replicas": replicas.keep_servers,
+    "connect": connect,
+    "uid": random_uid,
+    "chart": chart.install,
+}
 AFTERWARDS = {"misuse": misuse, "quorum": changes.grow_the_quorum}
-NAMES = [*UNDER_LOAD, *SIDE_BY_SIDE, *AFTERWARDS, "container"]
+NAMES = [*UNDER_LOAD, *SIDE_BY_SIDE, *AFTERWARDS, "helm", "container"]
 CHOSEN = set(
-    NAMES if ASKED == "all" else (ASKED or "outside,drain,kill,delete,replicas,connect,uid").split(",")
+    NAMES if ASKED == "all" else (ASKED or "outside,drain,kill,delete,replicas,connect,uid,chart").split(",")
 )
+RELEASE_FOLDER = FOLDER / "release"
 SLOW_MACHINE = 4
 """So many times the limit may a stall take where others work beside."""
 ALLOWED = 1 if os.environ.get("STRICT") else SLOW_MACHINE
@@ -108,6 +115,8 @@ def _cluster() -> Iterator[Cluster | None]:
             archive = pool.submit(builder.build, TAG)
             pool.submit(kubernetes.up).result()
             kubernetes.load(archive.result())
+        if "release" in CHOSEN:
+            kubernetes.load(builder.build(changes.RELEASE_TAG, changes.unpack_release(RELEASE_FOLDER)))
         if "versions" in CHOSEN:
             kubernetes.load(builder.build_with_lower_level(TAG, changes.LOWER_TAG))
         whole, own = builder.size_mib(TAG)
@@ -118,13 +127,24 @@ def _cluster() -> Iterator[Cluster | None]:
 
 
 def _run(cluster: Cluster) -> int:
+    code = _run_overlays(cluster) if CHOSEN - {"helm", "container"} else 0
+    if "helm" in CHOSEN:
+        say("the Helm chart")
+        code |= chart.operate(cluster, _judge)
+    return code
+
+
+def _run_overlays(cluster: Cluster) -> int:
     client = Client(cluster)
     say("the production overlay")
     if not isinstance(cluster.kubernetes, OwnKubernetes):
-        CHOSEN.discard("versions")  # its nodes lack the second image
-    took_s = orderly.cold_start(cluster, changes.LOWER_TAG if "versions" in CHOSEN else TAG)
+        CHOSEN.difference_update(("versions", "release"))  # its nodes lack the other images
+    if "release" in CHOSEN:
+        took_s = orderly.cold_start(cluster, root=RELEASE_FOLDER)
+    else:
+        took_s = orderly.cold_start(cluster, changes.LOWER_TAG if "versions" in CHOSEN else TAG)
     assert took_s <= orderly.COLD_START_S * ALLOWED, "the start took too long"
-    client.start()
+    client.start_as_admin()
     for name, trial in UNDER_LOAD.items():
         if name in CHOSEN:
             trial(cluster, client)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from pathlib import Path
 
 from tests.kubernetes import certificates, replicas
 from tests.kubernetes.client import Client
@@ -11,6 +12,34 @@ from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, OVERLAYS, ROOT, TAG, a
 
 LOWER_TAG = "lower"
 """Of the image whose highest feature level is one less."""
+RELEASE, RELEASE_TAG = "7c3a2ed2", "0.2.0"
+"""The commit and the version of the last release."""
+
+
+def unpack_release(folder: Path) -> Path:
+    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    folder.mkdir(exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return folder
+
+
+def leave_release(cluster: Cluster, client: Client) -> None:
+    """A cluster from the last release's overlay and image takes today's overlay in place."""
+
+    def identities() -> dict[str, str]:
+        found = cluster.get("statefulsets,services,persistentvolumeclaims")["items"]
+        return {each["metadata"]["uid"]: each["metadata"]["name"] for each in found}
+
+    def images() -> set[str]:
+        return {each["spec"]["containers"][0]["image"] for each in cluster.get("pods")["items"]}
+
+    before = identities()
+    assert images() == {f"streamkeep:{RELEASE_TAG}"}
+    with client.step(f"from the production overlay of {RELEASE_TAG} to this one", ORDERLY_S):
+        apply(cluster, "production")
+    assert images() == {f"streamkeep:{TAG}"}
+    assert identities() == before
+    cluster.streamctl("cluster", "health", "--wait")
 
 
 def grow_and_shrink(cluster: Cluster, client: Client) -> None:

@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import yaml
+
 from tests.kubernetes import certificates
 from tests.kubernetes.cluster import CLOCK, Cluster, say
 
@@ -38,21 +40,46 @@ class Step(NamedTuple):
 class Client:
     """Writes and reads from `start` to `finish`."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, namespace: str = NAMESPACE, pod: str = "load") -> None:
         self._cluster = cluster
+        self._namespace = namespace
+        self.pod = pod
         self.steps: list[Step] = []
 
-    def start(self) -> None:
-        script = {"load.py": (HERE / "load.py").read_text()}
-        settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}, "data": script}
-        self._kubectl("delete", "pod/load", "--ignore-not-found", "--now")
-        self._kubectl("apply", "-f", "-", stdin=json.dumps(settings))
+    def start_as_admin(self) -> None:
+        """Of the production overlay."""
         files = [
             f"--from-file={certificates.folder() / name}" for name in ("ca.crt", "admin.crt", "admin.key")
         ]
         self._kubectl("create", "secret", "generic", "load", *files)
-        self._kubectl("apply", "-f", "-", stdin=(HERE / "load.yaml").read_text())
+        self.start(
+            [{"secret": {"name": "load"}}],
+            bootstrap="streamkeep.streamkeep.svc:7101",
+            ca_file="/tls/ca.crt",
+            certificate_file="/tls/admin.crt",
+            key_file="/tls/admin.key",
+            server_name="streamkeep",
+        )
+
+    def start(self, files: list[dict[str, Any]], topic: str = "events", **options: str) -> None:
+        """`files` are projected into /tls, and `options` become streamctl's variables."""
+        script = {"load.py": (HERE / "load.py").read_text()}
+        settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}, "data": script}
+        pod = yaml.safe_load((HERE / "load.yaml").read_text())
+        pod["metadata"]["name"] = self.pod
+        pod["spec"]["volumes"].append({"name": "tls", "projected": {"sources": files}})
+        pod["spec"]["containers"][0]["args"] = [options["bootstrap"], topic]
+        pod["spec"]["containers"][0]["env"] = [
+            {"name": f"STREAMKEEP_{name.upper()}", "value": value} for name, value in options.items()
+        ]
+        self._kubectl("delete", "pod", self.pod, "--ignore-not-found", "--now")
+        for resource in (settings, pod):
+            self._kubectl("apply", "-f", "-", stdin=json.dumps(resource))
         self._cluster.until(lambda: any("begun" in each for each in self._told()), "the client writes")
+
+    def run(self, *command: str, stdin: str | None = None) -> str:
+        """In the client's pod, and so with its credentials."""
+        return self._kubectl("exec", "-i", self.pod, "--", *command, stdin=stdin or "")
 
     @contextmanager
     def step(self, name: str, limit_s: float) -> Iterator[None]:
@@ -71,15 +98,15 @@ class Client:
 
     def finish(self) -> dict[str, Any]:
         """Its summary: sent, acked, failed, lost."""
-        self._kubectl("exec", "load", "--", "touch", "/tmp/end")
+        self.run("touch", "/tmp/end")
         self._cluster.until(lambda: "summary" in self._told()[-1], "the client ends", timeout_s=90)
         summary = self._told()[-1]
-        summary["detours"] = self._kubectl("logs", "load").count(DETOUR)
+        summary["detours"] = self._kubectl("logs", self.pod).count(DETOUR)
         return summary
 
     def _told(self) -> list[dict[str, Any]]:
-        lines = self._kubectl("logs", "load").splitlines()
+        lines = self._kubectl("logs", self.pod).splitlines()
         return [json.loads(line) for line in lines if line.startswith("{")] or [{}]
 
     def _kubectl(self, *arguments: str, stdin: str | None = None) -> str:
-        return self._cluster.kubectl(*arguments, stdin=stdin, namespace=NAMESPACE)
+        return self._cluster.kubectl(*arguments, stdin=stdin, namespace=self._namespace)

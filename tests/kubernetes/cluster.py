@@ -21,10 +21,10 @@ NAMESPACE = "streamkeep"
 
 
 class KubectlError(RuntimeError):
-    """kubectl has failed. The message has the end of `stderr`."""
+    """kubectl or helm has failed. The message has the end of `stderr`."""
 
     def __init__(self, arguments: tuple[str, ...], stderr: str) -> None:
-        super().__init__(f"kubectl {' '.join(arguments)}: {stderr.strip()[-2000:]}")
+        super().__init__(f"{' '.join(arguments)}: {stderr.strip()[-2000:]}")
         self.stderr = stderr
 
 
@@ -99,7 +99,11 @@ class Cluster:
 
     def kubectl(self, *arguments: str, stdin: str | None = None, namespace: str = NAMESPACE) -> str:
         """What it prints. KubectlError with what it says if it fails."""
-        command = self.kubernetes.command("kubectl", "--namespace", namespace, *arguments)
+        return self.run("kubectl", "--namespace", namespace, *arguments, stdin=stdin)
+
+    def run(self, *arguments: str, stdin: str | None = None) -> str:
+        """As `kubectl`, for any program that reaches the cluster."""
+        command = self.kubernetes.command(*arguments)
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
         if done.returncode:
             raise KubectlError(arguments, done.stderr)

@@ -17,7 +17,7 @@ from tests.kubernetes.cluster import FOLDER
 
 ROOT = Path(__file__).parents[2]
 TAG = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-DOCKERFILE = ROOT / "deploy" / "docker" / "Dockerfile"
+DOCKERFILE = "deploy/docker/Dockerfile"
 BASE = "docker.io/library/python:3.11-slim"
 COMPILER = "docker.io/library/python:3.11"
 IMAGE = "docker.io/library/streamkeep"
@@ -34,12 +34,12 @@ class Builder:
         self._storage = ("--root", str(folder / "storage"), "--runroot", str(folder / "run"))
         folder.mkdir(parents=True, exist_ok=True)
 
-    def build(self, tag: str) -> Path:
-        """The image in an archive."""
-        self.build_layers(tag)
+    def build(self, tag: str, root: Path = ROOT) -> Path:
+        """The image of the checkout `root`, in an archive."""
+        self.build_layers(tag, root)
         return self._archive(tag)
 
-    def build_layers(self, tag: str) -> None:
+    def build_layers(self, tag: str, root: Path = ROOT) -> None:
         """The image in the storage, where the next build finds its layers."""
         present = self._buildah("images", "--format", "{{.Name}}:{{.Tag}}").split()
         for name, packages in ((BASE, BASE_PACKAGES), (COMPILER, COMPILER_PACKAGES)):
@@ -48,7 +48,7 @@ class Builder:
         self._buildah(
             *("build", "--isolation", "chroot", "--network", "host", "--pull=never", "--layers"),
             *("--volume", "/etc/ssl/certs:/etc/ssl/certs:ro", "--build-arg", f"SSL_CERT_FILE={CERTIFICATES}"),
-            *("--file", str(DOCKERFILE), "--tag", f"{IMAGE}:{tag}", str(ROOT)),
+            *("--file", str(root / DOCKERFILE), "--tag", f"{IMAGE}:{tag}", str(root)),
         )
 
     def build_with_lower_level(self, base_tag: str, tag: str) -> Path:

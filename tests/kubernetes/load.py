@@ -1,15 +1,17 @@
 """Runs in a pod beside the cluster: load.py BOOTSTRAP TOPIC. Writes a record each 5 ms, reads all of them,
 and tells each time for which one of the two stood still. When /tmp/end is there it writes no more, waits
-for what is on its way, and says what was lost.
+for what is on its way, reads the topic once more, and says what was lost. It logs in as streamctl would.
 """
 
 import asyncio
 import json
 import logging
+import os
 import sys
 from pathlib import Path
 
-from streamkeep import Consumer, Producer, Tls
+from streamkeep import Consumer, Producer
+from streamkeep.security import ClientSecurity
 from streamkeep_common.seams.real.clock import RealClock
 
 INTERVAL_S = 0.005
@@ -17,12 +19,8 @@ STALL_S = 0.2
 """Shorter ones are not told."""
 DRAIN_S = 30.0
 END = Path("/tmp/end")
-TLS = Tls(
-    ca_file="/tls/ca.crt",
-    certificate_file="/tls/admin.crt",
-    key_file="/tls/admin.key",
-    server_name="streamkeep",
-)
+SECURITY = ClientSecurity.from_environment(os.environ)
+LOGIN = {"tls": SECURITY.tls, "credentials": SECURITY.credentials}
 CLOCK = RealClock()
 
 
@@ -92,9 +90,16 @@ class Load:
             self._read.event()
 
 
+async def stored(bootstrap: str, topic: str) -> set[int]:
+    """What the topic holds now. A record that was read earlier may have been lost since."""
+    async with Consumer(bootstrap, **LOGIN) as consumer:
+        await consumer.assign(await consumer.partitions_for(topic), start="earliest", until="end")
+        return {int(record.value or b"") async for record in consumer}
+
+
 async def main(bootstrap: str, topic: str) -> None:
     load = Load()
-    async with Producer(bootstrap, tls=TLS) as producer, Consumer(bootstrap, tls=TLS) as consumer:
+    async with Producer(bootstrap, **LOGIN) as producer, Consumer(bootstrap, **LOGIN) as consumer:
         await consumer.assign(await consumer.partitions_for(topic), start="earliest")
         reading = asyncio.create_task(load.read(consumer))
         tell(begun=True)
@@ -103,7 +108,7 @@ async def main(bootstrap: str, topic: str) -> None:
         while load.acked - load.seen and CLOCK.monotonic() < drained_at:
             await asyncio.sleep(0.1)
         reading.cancel()
-    lost = sorted(load.acked - load.seen)
+    lost = sorted(load.acked - (load.seen & await stored(bootstrap, topic)))
     tell(
         summary=True,
         sent=load.sent,

@@ -18,6 +18,7 @@ from tests.kubernetes.image import TAG
 ROOT = Path(__file__).parents[2]
 OVERLAYS = "deploy/k8s/overlays"
 """Of the image that the overlays name."""
+KAFKA_CLIENT = Path(__file__).with_name("kafka_client.py")
 ORDERLY_S = 2.0
 FORCED_S = 5.0
 ALL_AT_ONCE_S = 25.0
@@ -46,11 +47,11 @@ def customized(cluster: Cluster, overlay: str, *components: str, **fields: objec
         return cluster.kubectl("kustomize", folder)
 
 
-def cold_start(cluster: Cluster, tag: str = TAG) -> float:
-    """From nothing to ready; returns the seconds."""
+def cold_start(cluster: Cluster, tag: str = TAG, root: Path = ROOT) -> float:
+    """From nothing to ready, with the manifests of the checkout `root`; returns the seconds."""
     certificates.issue(cluster)
     began_s = CLOCK.monotonic()
-    manifests = cluster.kubectl("kustomize", str(ROOT / OVERLAYS / "production"))
+    manifests = cluster.kubectl("kustomize", str(root / OVERLAYS / "production"))
     cluster.kubectl("apply", "-f", "-", stdin=manifests.replace(f"streamkeep:{TAG}", f"streamkeep:{tag}"))
     cluster.roll_out()
     took_s = CLOCK.monotonic() - began_s
@@ -117,9 +118,16 @@ def open_outside(cluster: Cluster, client: Client) -> None:
 
 
 def _check_kafka_client(cluster: Cluster, bootstrap: str) -> None:
-    program = [sys.executable, str(Path(__file__).with_name("kafka_client.py")), bootstrap]
+    folder = certificates.folder()
+    login = {
+        "security.protocol": "SSL",
+        "ssl.ca.location": f"{folder}/ca.crt",
+        "ssl.certificate.location": f"{folder}/admin.crt",
+        "ssl.key.location": f"{folder}/admin.key",
+        "ssl.endpoint.identification.algorithm": "none",  # the overlays advertise addresses
+    }
     done = subprocess.run(
-        cluster.kubernetes.command(*program, str(certificates.folder())),
+        cluster.kubernetes.command(sys.executable, str(KAFKA_CLIENT), bootstrap, "kafka", json.dumps(login)),
         capture_output=True,
         text=True,
         timeout=180,

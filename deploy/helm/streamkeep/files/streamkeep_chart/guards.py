@@ -54,7 +54,9 @@ async def check_removals(plan: Plan, namespace: Namespace, environment: Mapping[
                 await admin.drain_broker(broker_id)
             await _removable_brokers(plan, admin)
     except StreamkeepError as error:
-        raise JobError(f"these values remove servers, and the cluster cannot say if it needs them: {error}") from None
+        raise JobError(
+            f"these values remove servers, and the cluster cannot say if it needs them: {error}"
+        ) from None
 
 
 async def _removable_brokers(plan: Plan, admin: Admin) -> list[int]:
