@@ -7,13 +7,13 @@ STAMP  := $(VENV)/.synced
 UV     := UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none
 SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
 TOOLS  := $(VENV)/publish
-CODE   := common client coordinator broker cli tests scripts examples
+CODE   := common client coordinator broker cli tests scripts examples deploy
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	site dist clean
+	chart site dist clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -70,6 +70,7 @@ docs: setup ## Regenerate the reference pages
 	$(BIN)/python scripts/kafka_doc.py
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
+	$(BIN)/python scripts/helm_chart.py
 
 site: $(TOOLS)/.synced ## Build the manual into site/; a broken link fails it
 	rm -rf site
@@ -111,8 +112,12 @@ kafka-tools: setup ## Run Kafka's tools, kcat and frameworks against the Kafka p
 
 # Without KUBECONFIG it creates a cluster, which needs root, Debian 12, cgroup v1 and micromamba.
 # TRIALS is all or a comma-separated list. STRICT=1 fails if a stall exceeds its limit.
-kubernetes: setup ## Test the manifests on Kubernetes (TRIALS, STRICT, KUBECONFIG)
+kubernetes: setup ## Test the manifests and the chart on Kubernetes (TRIALS, STRICT, KUBECONFIG)
 	@$(BIN)/python -m tests.kubernetes
+
+chart: ## Check the Helm chart and package it into dist/; needs helm
+	helm lint --strict deploy/helm/streamkeep
+	helm package --destination dist deploy/helm/streamkeep
 
 clean: ## Remove .venv/ and all caches
 	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

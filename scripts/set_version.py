@@ -8,13 +8,18 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 VERSION = r"\d+\.\d+\.\d+(?:(?:a|b|rc|\.dev)\d+)?"
-MENTION = re.compile(rf'(streamkeep[:-]|newTag: |name = "streamkeep"\nversion = "){VERSION}')
+MENTION = re.compile(
+    rf'(streamkeep[:-]|newTag: |appVersion: |VERSION = "|name = "streamkeep"\nversion = "){VERSION}'
+)
+CHART_VERSION = re.compile(r"^version: \S+(?=\nappVersion: )", re.MULTILINE)
 FILES = (
     "pyproject.toml",
     "uv.lock",
+    "common/streamkeep_common/version.py",
     "deploy/README.md",
     "deploy/docker/Dockerfile",
     "deploy/docker/compose.yaml",
+    "deploy/helm/streamkeep/Chart.yaml",
     "deploy/k8s/overlays/dev/kustomization.yaml",
     "deploy/k8s/overlays/production/kustomization.yaml",
     "docs/guides/installation.md",
@@ -23,7 +28,8 @@ FILES = (
 
 
 def with_version(text: str, version: str) -> str:
-    return MENTION.sub(rf"\g<1>{version}", text)
+    semantic = re.sub(r"\.?(?=a|b|rc|dev)", "-", version, count=1)  # Helm refuses Python's pre-releases.
+    return CHART_VERSION.sub(f"version: {semantic}", MENTION.sub(rf"\g<1>{version}", text))
 
 
 def main() -> None:

@@ -8,6 +8,19 @@ wanted=$1 namespace=${2:-streamkeep}
 kube() { kubectl --namespace "$namespace" "$@"; }
 streamctl() { kube exec coordinator-1 --container coordinator -- streamctl "$@"; }
 
+# Where each broker has its own Service for outside clients, as with node ports, they cannot reach one that has none.
+served=$(kube get services --output 'jsonpath={range .items[*]}{.spec.selector.statefulset\.kubernetes\.io/pod-name}{"\n"}{end}')
+services_of() { echo "$served" | grep -cx "broker-$1" || true; }
+id=2
+while [ "$id" -le "$wanted" ]; do
+  if [ "$(services_of "$id")" -lt "$(services_of 1)" ]; then
+    echo "broker $id would lack a Service that broker 1 has, so outside clients could not reach it." >&2
+    echo "Add one like broker-1-outside to your overlay and apply it first; see deploy/README.md." >&2
+    exit 1
+  fi
+  id=$((id + 1))
+done
+
 # A cluster that was deployed before this policy existed needs it before its next apply.
 kubectl apply --filename "$(dirname "$0")/overlays/production/replica-guard.yaml" >/dev/null ||
   echo "warning: could not install replica-guard.yaml; without it, an outdated overlay can remove brokers" >&2

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
 from tests.kubernetes import certificates, replicas
 from tests.kubernetes.client import Client
-from tests.kubernetes.cluster import NAMESPACE, Cluster, OwnKubernetes, log_of, say
+from tests.kubernetes.cluster import NAMESPACE, Cluster, KubectlError, OwnKubernetes, log_of, say
 from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, OVERLAYS, ROOT, TAG, apply, clean
 
 LOWER_TAG = "lower"
@@ -43,6 +44,7 @@ def leave_release(cluster: Cluster, client: Client) -> None:
 
 
 def grow_and_shrink(cluster: Cluster, client: Client) -> None:
+    _add_node_ports(cluster, 5)
     for number in (5, 3):
         with client.step(f"{number} brokers", ORDERLY_S):
             _scale_brokers(cluster, number)
@@ -77,14 +79,24 @@ def grow_the_quorum(cluster: Cluster) -> None:
 
 
 def _scale_brokers(cluster: Cluster, number: int) -> None:
-    script = str(ROOT / "deploy" / "k8s" / "scale-brokers.sh")
-    done = subprocess.run(
-        cluster.kubernetes.command(script, str(number), NAMESPACE),
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    cluster.run(str(ROOT / "deploy" / "k8s" / "scale-brokers.sh"), str(number), NAMESPACE)
+
+
+def _add_node_ports(cluster: Cluster, brokers: int) -> None:
+    """With node ports, the script refuses to add brokers until they have Services."""
+    if not cluster.kubectl("get", "service", "broker-1-outside", "--ignore-not-found"):
+        return
+    try:
+        _scale_brokers(cluster, brokers)
+    except KubectlError as error:
+        said = error.stderr
+    else:
+        said = "the script added brokers that have no Service"
+    assert "broker 4 would lack a Service" in said, said
+    third = (ROOT / OVERLAYS / "node-ports" / "services.yaml").read_text().split("---")[-1]
+    for number in range(4, brokers + 1):
+        service = re.sub(r"(broker-|30\d0)3", rf"\g<1>{number}", third)
+        cluster.kubectl("apply", "-f", "-", stdin=service)
 
 
 def change_version(cluster: Cluster, client: Client) -> None:

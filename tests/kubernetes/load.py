@@ -18,6 +18,8 @@ INTERVAL_S = 0.005
 STALL_S = 0.2
 """Shorter ones are not told."""
 DRAIN_S = 30.0
+DELIVERY_TIMEOUT_MS = 480_000
+"""Longer than any stall that the trials allow."""
 END = Path("/tmp/end")
 SECURITY = ClientSecurity.from_environment(os.environ)
 LOGIN = {"tls": SECURITY.tls, "credentials": SECURITY.credentials}
@@ -93,13 +95,16 @@ class Load:
 async def stored(bootstrap: str, topic: str) -> set[int]:
     """What the topic holds now. A record that was read earlier may have been lost since."""
     async with Consumer(bootstrap, **LOGIN) as consumer:
-        await consumer.assign(await consumer.partitions_for(topic), start="earliest", until="end")
-        return {int(record.value or b"") async for record in consumer}
+        partitions = await consumer.partitions_for(topic)
+        await consumer.assign(partitions, start="earliest")
+        ends = await consumer.end_offsets(partitions)
+        return {int(record.value or b"") async for record in consumer.records(until=ends)}
 
 
 async def main(bootstrap: str, topic: str) -> None:
     load = Load()
-    async with Producer(bootstrap, **LOGIN) as producer, Consumer(bootstrap, **LOGIN) as consumer:
+    producer = Producer(bootstrap, delivery_timeout_ms=DELIVERY_TIMEOUT_MS, **LOGIN)
+    async with producer, Consumer(bootstrap, **LOGIN) as consumer:
         await consumer.assign(await consumer.partitions_for(topic), start="earliest")
         reading = asyncio.create_task(load.read(consumer))
         tell(begun=True)

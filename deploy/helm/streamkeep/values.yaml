@@ -89,11 +89,12 @@ brokers:
   # Broker settings, such as `max_in_flight_bytes: 256MiB`. A change restarts the pods one at a time.
   # @schema brokerSettings
   settings: {}
-  # Requests and limits. Set no CPU limit, because a throttled broker misses heartbeats and is fenced.
+  # Requests and limits. Set no CPU limit, because a throttled broker misses heartbeats and is fenced. The memory
+  # limit covers every feature at its default settings; docs/operations/sizing.md has the formula.
   # @schema resources
   resources:
     requests: {cpu: 100m, memory: 192Mi}
-    limits: {memory: 768Mi}
+    limits: {memory: 1152Mi}
   # As `pods`.
   # @schema pod
   pod: {}

@@ -55,7 +55,7 @@ spec:
           capabilities: {drop: [ALL]}
         resources:
           requests: {cpu: 100m, memory: 192Mi}
-          limits: {memory: 768Mi}
+          limits: {memory: 1152Mi}
         volumeMounts:
         - {name: data, mountPath: /data}
         - {name: tmp, mountPath: /tmp}

@@ -13,6 +13,7 @@ from tests.unit.deploy.manifests import K8S
 KUBECTL = """#!/bin/sh
 echo "$*" >>"$LOG"
 case "$*" in
+  *"get services"*) for pod in ${SERVED:-}; do echo "$pod"; done ;;
   *jsonpath*) echo 5 ;;
   *"broker drain $FAILS_AT"*) echo "nothing is moved" >&2; exit 1 ;;
 esac
@@ -71,8 +72,15 @@ def test_more_are_started_and_then_given_their_share(log: Path) -> None:
 def test_the_new_number_is_protected_from_the_next_apply(log):
     done = subprocess.run([K8S / "scale-brokers.sh", "7"], capture_output=True, text=True, check=True)
     assert "replicas: [{name: broker, count: 7}]" in done.stdout
-    verb, _, policy = log.read_text().splitlines()[0].split(maxsplit=2)
+    verb, _, policy = next(each for each in log.read_text().splitlines() if "apply" in each).split(maxsplit=2)
     assert verb == "apply" and "kind: ValidatingAdmissionPolicy" in Path(policy).read_text()
+
+
+@pytest.mark.parametrize(("number", "is_refused"), [("3", False), ("6", False), ("7", True), ("10", True)])
+def test_no_broker_is_added_that_outside_clients_could_not_reach(log, monkeypatch, number, is_refused):
+    monkeypatch.setenv("SERVED", " ".join(f"broker-{each}" for each in (1, 2, 3, 4, 5, 6, 10)))
+    assert scale(number) == is_refused
+    assert (not commands(log)) == is_refused
 
 
 @pytest.mark.parametrize("number", ["0", "-1", "many", ""])

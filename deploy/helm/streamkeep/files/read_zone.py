@@ -1,5 +1,5 @@
 # `make docs` copies deploy/k8s/overlays/production/read_zone.py here: do not edit.
-"""Writes the zone of this pod's node to a file: read_zone.py FILE. Pods cannot see the labels of their node."""
+"""Writes the zone of this pod's node to a file: read_zone.py FILE. Pods cannot see their node's labels."""
 
 import json
 import os

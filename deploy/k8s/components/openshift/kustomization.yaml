@@ -8,3 +8,9 @@ patches:
     kind: StatefulSet
     metadata: {name: any}
     spec: {template: {spec: {securityContext: {fsGroup: null}}}}
+- target: {kind: CronJob, labelSelector: app.kubernetes.io/part-of=streamkeep}
+  patch: |-
+    apiVersion: batch/v1
+    kind: CronJob
+    metadata: {name: any}
+    spec: {jobTemplate: {spec: {template: {spec: {securityContext: {fsGroup: null}}}}}}

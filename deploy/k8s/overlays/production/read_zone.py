@@ -1,4 +1,4 @@
-"""Writes the zone of this pod's node to a file: read_zone.py FILE. Pods cannot see the labels of their node."""
+"""Writes the zone of this pod's node to a file: read_zone.py FILE. Pods cannot see their node's labels."""
 
 import json
 import os

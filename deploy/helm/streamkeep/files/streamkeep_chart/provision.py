@@ -1,6 +1,6 @@
 """Makes the cluster match the values: its servers, users, ACLs, quotas, bucket and topics.
 
-Every step can be repeated, and none deletes a topic, user, ACL or quota. A failed step does not stop the others.
+Every step can be repeated, and none deletes a topic, user, ACL or quota. A failure stops no other step.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from streamkeep import AuthenticationFailedError, Password, StreamkeepError
+from streamkeep import Password, StreamkeepError
 from streamkeep_chart.connection import connect
 from streamkeep_chart.plan import JobError, Plan, User
+from streamkeep_common.errors import AuthenticationFailedError
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
 
 RETRY_S = 1
@@ -43,12 +44,13 @@ async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path)
             await _apply_user(user, Password(user.name, file=passwords / str(index)), environment)
         except (JobError, StreamkeepError, ValueError) as error:
             failures.append(f"user {user.name}: {error}")
-    with tempfile.TemporaryDirectory() as folder:
-        topics = Path(folder, "topics.toml")
-        topics.write_text(topics_file(plan), encoding="utf-8")
-        for command in (*_declared(plan, topics), *_membership(plan, cluster)):
-            if not await _streamctl(command, environment):
-                failures.append(f"streamctl {' '.join(command)} failed; its error is above")
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as topics:
+        print(_topics_file(plan), file=topics, flush=True)
+        failures += [
+            f"streamctl {' '.join(command)} failed; its error is above"
+            for command in (*_declared(plan, topics.name), *_membership(plan, cluster))
+            if not await _streamctl(command, environment)
+        ]
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
@@ -105,7 +107,7 @@ async def _is_accepted(password: Password, environment: Mapping[str, str]) -> bo
     return True
 
 
-def _declared(plan: Plan, topics: Path) -> Iterator[list[str]]:
+def _declared(plan: Plan, topics_path: str) -> Iterator[list[str]]:
     """Yield the commands for what the values list. A topic can be tiered only once there is a bucket."""
     for acl in plan.acls:
         yield ["acl", "add", acl["principal"], *_acl_options(acl), TIMEOUT]
@@ -116,7 +118,7 @@ def _declared(plan: Plan, topics: Path) -> Iterator[list[str]]:
     if plan.tier_url:
         yield ["tier", "enable", plan.tier_url, ROLLOUT_TIMEOUT]
     if plan.topics:
-        yield ["topic", "apply", str(topics), TIMEOUT]
+        yield ["topic", "apply", topics_path, TIMEOUT]
 
 
 def _acl_options(acl: Mapping[str, Any]) -> Iterator[str]:
@@ -140,14 +142,14 @@ def _membership(plan: Plan, cluster: DescribeClusterResponse) -> Iterator[list[s
             yield ["broker", "decommission", str(each.broker_id), "--yes", ROLLOUT_TIMEOUT]
 
 
-def topics_file(plan: Plan) -> str:
+def _topics_file(plan: Plan) -> str:
     """Return the input of `streamctl topic apply`. JSON's strings and integers are also TOML's."""
     lines = []
     for name, topic in plan.topics.items():
         lines.append(f"[topics.{json.dumps(name)}]")
         lines += [f"{key} = {value}" for key, value in topic.items() if key != "settings"]
         lines += [f"settings.{key} = {json.dumps(text)}" for key, text in topic["settings"].items()]
-    return "\n".join(lines) + "\n"
+    return "\n".join(lines)
 
 
 async def _streamctl(arguments: list[str], environment: Mapping[str, str]) -> bool:
