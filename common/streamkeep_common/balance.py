@@ -43,6 +43,12 @@ def siblings(brokers: Iterable[Broker]) -> dict[int, frozenset[int]]:
     return {each: frozenset(ids - {each}) for ids in machines.values() if len(ids) > 1 for each in ids}
 
 
+def machine_count(brokers: Sequence[Broker]) -> int:
+    """Return the number of machines on which these brokers run."""
+    others = siblings(brokers)
+    return len({min({each.broker_id, *others.get(each.broker_id, ())}) for each in brokers})
+
+
 class Racks:
     """The racks of a cluster. A broker without a rack is a rack of its own.
 
@@ -78,6 +84,17 @@ class Racks:
             if len(joined) > len(self.siblings.get(source, frozenset()).intersection(replicas)):
                 return False
         return destination not in replicas and self.gain(replicas, source, destination) >= 0
+
+    def is_spare(self, replicas: Sequence[int], broker_id: int, *, is_internal: bool) -> bool:
+        """Return whether a drain may drop this replica if no broker can take it.
+
+        A second replica on one machine adds no safety, and internal topics follow the number of machines.
+        """
+        return (
+            len(replicas) > 1
+            if is_internal
+            else bool(self.siblings.get(broker_id, frozenset()) & {*replicas})
+        )
 
     def is_violated(self, replicas: Sequence[int]) -> bool:
         """Return whether a rack has two replicas more than another rack that has a broker to spare."""

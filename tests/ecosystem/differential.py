@@ -10,7 +10,14 @@ from pathlib import Path
 
 from streamkeep_broker.kafka.configs import IGNORED_CONFIGS, TOPIC_CONFIGS
 from tests.bench.peers.kafka import Kafka
-from tests.ecosystem import admin_script, batch_script, script, session_script, transaction_script
+from tests.ecosystem import (
+    admin_script,
+    batch_script,
+    config_script,
+    script,
+    session_script,
+    transaction_script,
+)
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.kafka.java import KAFKA, QUICK_START, VERSION
 
@@ -20,6 +27,7 @@ SCENARIOS = (
     *batch_script.SCENARIOS,
     *admin_script.SCENARIOS,
     *session_script.SCENARIOS,
+    *config_script.SCENARIOS,
 )
 
 DOCUMENTED = {
@@ -27,6 +35,14 @@ DOCUMENTED = {
     "creating_topics: default partitions": ["NONE", ("NONE", 6, False)],
     "topic_configs: segment.bytes=100": ["NONE", ("100", 1)],
     "altering_configs: broker": ["INVALID_REQUEST"],
+    "listings: config resources []": [("NONE", [(2, "listed"), (4, "1")])],
+    "negative_commits: -2": ["NONE", ("NONE", [("replayed", "NONE", 1, "")])],
+    "negative_commits: -3": ["NONE", ("NONE", [("replayed", "NONE", -1, "")])],
+    "refused_configs: default without a counterpart": ["INVALID_REQUEST"],
+    "refused_configs: default of one broker": ["INVALID_REQUEST"],
+    "refused_configs: delete the default min ISR": ["NONE"],
+    "refused_configs: remote.log.copy.disable=true": ["INVALID_CONFIG"],
+    "refused_configs: remote.log.delete.on.disable=true": ["INVALID_CONFIG"],
     "compacted_batches: merges batches": [True],
     "transactional_batches: read_committed": [
         [

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS, check_ignored
-from streamkeep_broker.kafka.throttles import REPLICA_LISTS
 from streamkeep_broker.kafka.wire.configs import (
     ConfigOperation,
     ConfigSource,
@@ -20,11 +19,20 @@ from streamkeep_broker.kafka.wire.configs import (
     IncrementalConfig,
 )
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
-from streamkeep_common.image import TopicImage
+from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.defaults import BUILT_IN, lookup, resolve, taken_by
+from streamkeep_common.image.model import Defaults
+from streamkeep_common.image.throttles import REPLICA_LISTS
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS, ConfigType
+from streamkeep_common.settings.kafka_names import BROKER_CONFIGS, TOPIC_CONFIGS, ConfigType, TopicConfig
+from streamkeep_proto.v1.settings_pb2 import FROM_CLUSTER, FROM_COORDINATOR, FROM_DEFAULT
 
-_DEFAULTS: Final = TOPIC_SETTINGS.defaults()
+_BROKER_NAMES: Final = {row.setting: row.name for row in BROKER_CONFIGS.values()}
+_SOURCES: Final = {
+    FROM_CLUSTER: ConfigSource.DYNAMIC_DEFAULT_BROKER,
+    FROM_COORDINATOR: ConfigSource.STATIC_BROKER,
+    FROM_DEFAULT: ConfigSource.DEFAULT,
+}
 
 _LAGS: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms")
 
@@ -49,18 +57,23 @@ class SettingChanges:
         ]
 
 
-def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | None) -> SettingChanges:
+def setting_changes(
+    configs: Sequence[IncrementalConfig],
+    topic: TopicImage | None,
+    known: Mapping[str, TopicConfig] = TOPIC_CONFIGS,
+) -> SettingChanges:
     """Translate a client's Kafka config changes into changes to a topic, which is None if it starts afresh.
 
-    Raises InvalidRequestError, UnknownSettingError or InvalidSettingError.
+    `known` has the names that stand for settings. Raises InvalidRequestError, UnknownSettingError or
+    InvalidSettingError.
     """
     for name, count in Counter(config.name for config in configs).items():
         if count > 1:
             raise InvalidRequestError(f"The config {name[:80]} is listed more than once.")
     changes = SettingChanges()
-    current = {} if topic is None else _explicit_configs(topic.settings, topic.kafka_configs)
+    current = {} if topic is None else _explicit_configs(topic.settings, topic.kafka_configs, known)
     for config in configs:
-        name, row = config.name, TOPIC_CONFIGS.get(config.name)
+        name, row = config.name, known.get(config.name)
         if config.config_operation not in tuple(ConfigOperation):
             raise InvalidRequestError(f"Unknown config operation {config.config_operation}.")
         if row is None and name not in IGNORED_CONFIGS:
@@ -74,17 +87,26 @@ def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | No
             changes.configs[name] = _new_value(config, IGNORED_CONFIGS[name].type, current.get(name, ""))
             check_ignored(name, changes.configs[name])
         else:
-            changes.configs[name] = _new_value(config, row.type, current.get(name, _DEFAULTS[row.setting]))
+            changes.configs[name] = _new_value(config, row.type, current.get(name, BUILT_IN[row.setting]))
             changes.set[row.setting] = row.to_setting(changes.configs[name])
     _check_lags(changes, {} if topic is None else topic.settings)
     return changes
+
+
+def check_stays_tiered(image: ClusterImage, topic: TopicImage, changes: SettingChanges) -> None:
+    """Refuse to replace a tiered topic's configs with a list that would stop its uploads by omission."""
+    after = resolve(topic._replace(overrides=changes.set), image.defaults)
+    if "tier" not in changes.set and topic.settings.get("tier") == "on" != after.settings.get("tier"):
+        raise InvalidSettingError(
+            f"The request omits remote.storage.enable, which would stop the uploads of {topic.name}. List it."
+        )
 
 
 def _check_lags(changes: SettingChanges, current: Mapping[str, str]) -> None:
     """Refuse a change after which the least compaction lag would exceed the greatest."""
     if changes.set.keys().isdisjoint(_LAGS):
         return
-    after = {**_DEFAULTS, **current, **{name: _DEFAULTS[name] for name in changes.unset}, **changes.set}
+    after = {**BUILT_IN, **current, **{name: BUILT_IN[name] for name in changes.unset}, **changes.set}
     least_ms, greatest_ms = (int(after[name]) for name in _LAGS)
     if 0 <= greatest_ms < least_ms:
         raise InvalidSettingError(
@@ -109,40 +131,61 @@ def _items(text: str) -> dict[str, None]:
     return dict.fromkeys(filter(None, map(str.strip, text.split(","))))
 
 
-def _explicit_configs(settings: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+def _explicit_configs(
+    settings: Mapping[str, str], given: Mapping[str, str], known: Mapping[str, TopicConfig]
+) -> dict[str, str]:
     """Return the configs that are set on a topic, preferring the text that a Kafka client gave."""
-    rows = (row for row in TOPIC_CONFIGS.values() if row.setting in settings)
+    rows = (row for row in known.values() if row.setting in settings)
     return {row.name: row.to_kafka(settings[row.setting]) for row in rows} | dict(given)
 
 
 def describe_topic(
-    settings: Mapping[str, str], given: Mapping[str, str], replication_factor: int
+    image: ClusterImage, topic: TopicImage, replication_factor: int
 ) -> list[DescribeConfigsResourceResult]:
     """Return a topic's DescribeConfigs entries, with synonyms and documentation.
 
-    `settings` are those that are explicitly set on it, and `given` the configs as Kafka's clients set them.
-    The default of `min.insync.replicas` is reported as at most the replication factor, which is the value
+    Unless it was set, `min.insync.replicas` is reported as at most the replication factor, which is the value
     that the broker enforces. Tools would otherwise report every partition with a single replica as
     unavailable.
     """
-    min_insync_replicas = min(int(_DEFAULTS["min_insync_replicas"]), replication_factor)
-    defaults = {**_DEFAULTS, "min_insync_replicas": str(min_insync_replicas)}
-    explicit = _explicit_configs(settings, given)
-    described = [
-        _topic_config(
-            name,
-            row.type,
-            explicit.get(name),
-            row.to_kafka(defaults[row.setting]),
-            TOPIC_SETTINGS[row.setting].doc,
+    defaults = taken_by(topic, image.defaults)
+    explicit = _explicit_configs(topic.overrides, topic.kafka_configs, TOPIC_CONFIGS)
+    described = []
+    for name, row in TOPIC_CONFIGS.items():
+        synonyms = default_synonyms(row, defaults, image.kafka_configs)
+        for each in synonyms if row.setting == "min_insync_replicas" else ():
+            if each.source != ConfigSource.DYNAMIC_DEFAULT_BROKER:
+                each.value = str(min(int(each.value or 0), replication_factor))
+        synonyms = _own(name, explicit) + synonyms
+        documentation = TOPIC_SETTINGS[row.setting].doc
+        if row.is_size and (size := topic.settings.get(row.setting, synonyms[0].value)) != synonyms[0].value:
+            documentation += f" The value in effect is {size}."
+        described.append(described_config(row.type, synonyms, documentation, name=name))
+    for name, ignored in IGNORED_CONFIGS.items():
+        if synonyms := _own(name, explicit) + _own(name, _FIXED_CONFIGS, ConfigSource.DEFAULT):
+            described.append(described_config(ignored.type, synonyms, _effect(name)))
+    return described
+
+
+def default_synonyms(
+    row: TopicConfig, defaults: Defaults, given: Mapping[str, str]
+) -> list[DescribeConfigsSynonym]:
+    """Return the defaults of a config by precedence. `given` has them as Kafka's clients set them."""
+    name = _BROKER_NAMES.get(row.setting, row.name)
+    return [
+        DescribeConfigsSynonym(
+            name=name,
+            value=given[name] if source == FROM_CLUSTER and name in given else row.to_kafka(value),
+            source=_SOURCES[source],
         )
-        for name, row in TOPIC_CONFIGS.items()
+        for value, source in lookup(row.setting, {}, defaults)
     ]
-    return described + [
-        _topic_config(name, row.type, explicit.get(name), _FIXED_CONFIGS.get(name), _effect(name))
-        for name, row in IGNORED_CONFIGS.items()
-        if name in explicit or name in _FIXED_CONFIGS
-    ]
+
+
+def _own(
+    name: str, values: Mapping[str, str], source: ConfigSource = ConfigSource.TOPIC
+) -> list[DescribeConfigsSynonym]:
+    return [DescribeConfigsSynonym(name=name, value=values[name], source=source)] if name in values else []
 
 
 def _effect(name: str) -> str:
@@ -150,19 +193,20 @@ def _effect(name: str) -> str:
     return "The replicas whose reassignment is throttled." if is_used else "Has no effect in Streamkeep."
 
 
-def _topic_config(
-    name: str, kind: ConfigType, value: str | None, default: str | None, documentation: str
+def described_config(
+    kind: ConfigType,
+    synonyms: Sequence[DescribeConfigsSynonym],
+    documentation: str,
+    *,
+    name: str = "",
+    read_only: bool = False,
 ) -> DescribeConfigsResourceResult:
-    synonyms = [
-        DescribeConfigsSynonym(name=name, value=text, source=source)
-        for text, source in ((value, ConfigSource.TOPIC), (default, ConfigSource.DEFAULT))
-        if text is not None
-    ]
+    """Describe a config. Its value is that of the first synonym, and so is its name by default."""
     return DescribeConfigsResourceResult(
-        name=name,
+        name=name or synonyms[0].name,
         value=synonyms[0].value,
-        read_only=False,
-        is_default=value is None,
+        read_only=read_only,
+        is_default=synonyms[0].source == ConfigSource.DEFAULT,
         config_source=synonyms[0].source,
         synonyms=synonyms,
         config_type=kind,
@@ -170,24 +214,13 @@ def _topic_config(
     )
 
 
-def read_only_config(
-    name: str, value: str | None, kind: ConfigType, source: ConfigSource
-) -> DescribeConfigsResourceResult:
-    """Describe a config that cannot be changed through the Kafka protocol."""
-    return DescribeConfigsResourceResult(
-        name=name,
-        value=value,
-        read_only=True,
-        config_source=source,
-        synonyms=[DescribeConfigsSynonym(name=name, value=value, source=source)],
-        config_type=kind,
-    )
-
-
 def config_table() -> str:
     """Return Kafka's name and default for each topic setting, as a Markdown table."""
+    broker_names = {setting: f"`{name}`" for setting, name in _BROKER_NAMES.items()}
     rows = (
-        f"| `{row.name}` | `{row.setting}` | `{row.to_kafka(_DEFAULTS[row.setting])}` |"
+        f"| `{row.name}` | {broker_names.get(row.setting, '')} | `{row.setting}` "
+        f"| `{row.to_kafka(BUILT_IN[row.setting])}` |"
         for row in TOPIC_CONFIGS.values()
     )
-    return "\n".join(["| Kafka's name | Streamkeep's name | default |", "|---|---|---|", *rows, ""])
+    header = "| topic config | cluster-wide default | Streamkeep's name | built-in default |"
+    return "\n".join([header, "|---|---|---|---|", *rows, ""])

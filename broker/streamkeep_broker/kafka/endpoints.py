@@ -15,11 +15,11 @@ class Endpoint(NamedTuple):
     rack: str | None
 
 
-def endpoints(image: ClusterImage, listener: str) -> dict[int, Endpoint]:
-    """Return the unfenced brokers that have a listener of this name, sorted by broker id."""
+def endpoints(image: ClusterImage, listener: str, *, with_fenced: bool = False) -> dict[int, Endpoint]:
+    """Return the brokers that have a listener of this name, sorted by id: by default, the unfenced ones."""
     found = {}
     for broker_id, broker in image.brokers.items():
-        for each in () if broker.fenced else broker.registration.listeners:
+        for each in () if broker.fenced and not with_fenced else broker.registration.listeners:
             if each.name == listener:
                 host, _, port = each.address.rpartition(":")
                 found[broker_id] = Endpoint(host.strip("[]"), int(port), broker.rack or None)

@@ -1,7 +1,8 @@
 """Lists Kafka's topic configs that have no effect in Streamkeep, and validates them as Kafka does.
 
 They are stored and described, because provisioning tools set them and expect to read them back. Only the
-lists of throttled replicas are used, by `throttles`.
+lists of throttled replicas are used. A config that guards something accepts only the value that asks for
+nothing. The limits on unflushed records are met by durability=fsync, and otherwise refused.
 """
 
 from __future__ import annotations
@@ -67,17 +68,29 @@ IGNORED_CONFIGS: Final = {
     "message.format.version": _matching(
         ConfigType.STRING, r"[0-9]+(\.[0-9]+){1,3}(-IV[0-9]+)?", "a Kafka version such as 3.0-IV1"
     ),
-    "message.timestamp.difference.max.ms": _number(ConfigType.LONG, 0),
+    "message.timestamp.difference.max.ms": _matching(
+        ConfigType.LONG,
+        str(MAX_LONG),
+        "no limit; set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead",
+    ),
     "preallocate": _BOOLEAN,
-    "remote.log.copy.disable": _BOOLEAN,
-    "remote.log.delete.on.disable": _BOOLEAN,
+    "remote.log.copy.disable": _matching(
+        ConfigType.BOOLEAN,
+        "(?i)false",
+        "false; remote.storage.enable=false stops uploads and keeps the records",
+    ),
+    "remote.log.delete.on.disable": _matching(
+        ConfigType.BOOLEAN,
+        "(?i)false",
+        "false; uploaded records stay until retention or a deletion removes them",
+    ),
     "segment.index.bytes": _number(ConfigType.INT, 4),
     "segment.jitter.ms": _number(ConfigType.LONG, 0),
 }
 
 
 def check_ignored(name: str, value: str) -> None:
-    """Raise InvalidSettingError if Kafka would refuse this value of an ignored config."""
+    """Raise InvalidSettingError if Kafka would refuse this value, or if it must not be ignored."""
     config = IGNORED_CONFIGS[name]
     if not config.accepts(value):
         raise InvalidSettingError(

@@ -61,8 +61,8 @@ class Hosts:
         self._offsets = offsets
         self._clock = clock
         self._retention_clock = retention_clock
-        self._peers = Peers(settings.id, network, self._local_handler)
-        self.transaction_calls = HostCalls(self._peers)
+        self.peers = Peers(settings.id, network, self._local_handler)
+        self.transaction_calls = HostCalls(self.peers)
         self.groups = self._group_host(session, on_failure, access, rng)
         self.transactions = self._transaction_host(next_producer_id, rng, on_failure)
 
@@ -82,16 +82,16 @@ class Hosts:
         self.group_service = GroupsService(self.groups, access.throttling)
         self.transaction_requests = TransactionsService(
             self.transactions,
-            image=lambda: self._peers.image,
+            image=lambda: self.peers.image,
             max_timeout_ms=self._settings.transaction_max_timeout_ms,
         )
         participants = ParticipantsService(
             partitions=self._partitions, groups=self.groups, hosts=self.transaction_calls
         )
         self.transaction_service = transaction_service(self.transaction_requests, participants)
-        self.lag_monitor = LagMonitor(self.groups, self._peers)
+        self.lag_monitor = LagMonitor(self.groups, self.peers)
         self.restore_point_service = RestorePointsService(
-            self._peers, self.groups, self.transactions, leadership_check, self._clock
+            self.peers, self.groups, self.transactions, leadership_check, self._clock
         ).service()
 
     def background_work(self) -> list[Coroutine[Any, Any, None]]:
@@ -109,7 +109,7 @@ class Hosts:
         Call this after the broker's partitions have applied the metadata.
         """
         # Below the required feature level, a topic with an internal topic's name is an ordinary user topic.
-        self._peers.image_changed(image)
+        self.peers.image_changed(image)
         self.groups.image_changed(image)
         if image.feature_level >= TRANSACTIONS_FEATURE_LEVEL:
             self._transactions_topic.start()
@@ -128,7 +128,7 @@ class Hosts:
         """Stop acting as a transaction host, and close the connections to other brokers."""
         await self._transactions_topic.stop()
         self.transactions.resign_all()
-        await self._peers.close()
+        await self.peers.close()
 
     def _group_host(
         self, session: Session, on_failure: Callable[[Exception], None], access: AccessControl, rng: Random
@@ -144,7 +144,7 @@ class Hosts:
             has_lease=lambda: not session.unconfirmed,
             takeover_s=lambda: session.timeout_s,
             abort_transaction=self.transaction_calls.abort_for_group,
-            peers=self._peers,
+            peers=self.peers,
             on_failure=on_failure,
         )
         return GroupHost(environment)
@@ -161,7 +161,7 @@ class Hosts:
             expiration_ms=self._settings.transactional_id_expiration_ms,
             max_ids=self._settings.max_transactional_ids,
             next_producer_id=next_producer_id,
-            send_markers=MarkerSender(self._peers, clock=self._clock, rng=rng).send,
+            send_markers=MarkerSender(self.peers, clock=self._clock, rng=rng).send,
             on_failure=on_failure,
         )
         return TransactionHost(environment)

@@ -14,6 +14,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.defaults import changed_values, resolve
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
+from streamkeep_common.image.throttles import is_throttle
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
 from streamkeep_coordinator.metadata.decision import Decision, Draft
@@ -28,6 +29,7 @@ from streamkeep_coordinator.metadata.leadership.reelection import reelect_topic
 from streamkeep_coordinator.metadata.limits import MAX_ITEMS_PER_REQUEST
 from streamkeep_coordinator.metadata.mirrors import check_may_change
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
+from streamkeep_coordinator.metadata.placement.rates import follow_throttles
 from streamkeep_coordinator.metadata.risks import risks
 from streamkeep_coordinator.metadata.tier_pointers import repurposed_pointers
 from streamkeep_coordinator.metadata.tier_store import (
@@ -69,6 +71,12 @@ def alter_topic_settings(
     draft = Draft(image)
     defaults.seed(draft)
     outcomes = [outcome_of(item.name, partial(_alter, draft, item, defaults)) for item in request.topics]
+    if any(
+        is_throttle(name)
+        for each in request.topics
+        for name in (*each.kafka_configs, *each.unset_kafka_configs)
+    ):
+        draft.write(*follow_throttles(image, draft.image))
     return draft.decide(AlterTopicSettingsResponse(outcomes=outcomes), validate_only=request.validate_only)
 
 
@@ -98,6 +106,7 @@ def alter_topic_defaults(
     changed = sorted((pair for pair in pairs if changed_values(*pair)), key=lambda pair: pair[0].name)
     for old, new in changed:
         draft.write(*_consequences(old, new), *reelect_topic(after, new))
+    draft.write(*follow_throttles(before, draft.image))
     return draft.decide(_effects(changed), validate_only=request.validate_only)
 
 

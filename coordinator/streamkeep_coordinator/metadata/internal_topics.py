@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from streamkeep_common.balance import machine_count
 from streamkeep_common.errors import InvalidReplicationFactorError, UnavailableError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
 from streamkeep_common.limits import MIB
@@ -30,7 +31,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 INTERNAL_REPLICAS = 3
 """The replication factor that internal topics should reach.
 
-A smaller cluster uses one replica per broker until more brokers join.
+A smaller cluster uses one replica per machine until more machines join.
 """
 
 _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
@@ -68,7 +69,7 @@ def create_internal_topic(
 
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     """Return an internal topic that needs more replicas and can get them now, or None."""
-    wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
+    wanted = min(INTERNAL_REPLICAS, machine_count(candidates(image)))
     for name in INTERNAL_TOPIC_LEVELS:
         topic = image.topic(name)
         if topic is not None and topic.internal and topic.replication_factor < wanted:
@@ -89,11 +90,11 @@ def crowding_a_rack(image: ClusterImage) -> TopicImage | None:
 
 
 def add_replicas(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
-    """Raise a topic's replication factor to the number of available brokers, but at most INTERNAL_REPLICAS.
+    """Raise a topic's replication factor to the number of available machines, but at most INTERNAL_REPLICAS.
 
     The factor is never lowered, even if brokers have been fenced since `lacking_replicas` chose the topic.
     """
-    wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
+    wanted = min(INTERNAL_REPLICAS, machine_count(candidates(image)))
     if find_topic(image, name).replication_factor >= wanted:
         return Draft(image).decide(ReassignPartitionsResponse())
     plan = ReplicationFactorPlan(topic=name, replication_factor=wanted)

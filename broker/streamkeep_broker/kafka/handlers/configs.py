@@ -1,4 +1,4 @@
-"""Handles Kafka's requests that describe and alter configs. Of a broker's, only throttles can change."""
+"""Handles Kafka's requests that describe and alter the configs of topics, of brokers and of the cluster."""
 
 from __future__ import annotations
 
@@ -9,8 +9,16 @@ from dataclasses import replace
 from typing import Final
 
 from streamkeep_broker.broker_services import BrokerServices
+from streamkeep_broker.kafka.broker_configs import (
+    COORDINATOR_CONFIGS,
+    Configs,
+    changeable_names,
+    cluster_changes,
+    describe_broker,
+    describe_cluster_configs,
+)
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.configs import describe_topic, read_only_config, setting_changes
+from streamkeep_broker.kafka.configs import check_stays_tiered, describe_topic, setting_changes
 from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder
 from streamkeep_broker.kafka.handlers.topics import (
     denial,
@@ -21,59 +29,47 @@ from streamkeep_broker.kafka.handlers.topics import (
 )
 from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
-from streamkeep_broker.kafka.throttles import REPLICA_LISTS, broker_rates, rate_changes
+from streamkeep_broker.kafka.throttles import new_rates, topic_changes
 from streamkeep_broker.kafka.wire.configs import (
     ALTER_CONFIGS,
     DESCRIBE_CONFIGS,
     INCREMENTAL_ALTER_CONFIGS,
+    LIST_CONFIG_RESOURCES,
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
     ConfigOperation,
-    ConfigSource,
+    ConfigResource,
     DescribeConfigsRequest,
     DescribeConfigsResource,
-    DescribeConfigsResourceResult,
     DescribeConfigsResponse,
     DescribeConfigsResult,
     IncrementalAlterConfigsRequest,
     IncrementalConfig,
     IncrementalResource,
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
     ResourceType,
 )
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
+from streamkeep_common.access.rules import select
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPIC
 from streamkeep_common.errors import StreamkeepError
-from streamkeep_common.limits import MAX_BATCH_BYTES
-from streamkeep_common.settings import TOPIC_SETTINGS, BrokerSettings, TopicSettings
-from streamkeep_common.settings.kafka_names import ConfigType
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
+from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
 from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
-
-Configs = list[DescribeConfigsResourceResult]
-
-PROTOCOL_VERSION: Final = "3.9"
-"""The value reported as `inter.broker.protocol.version`, from which admin UIs decide what features to offer.
-
-It is the Kafka release whose APIs are closest to those that this broker serves.
-"""
 
 _RESOURCES_PER_TURN: Final = 50
 """The number of resources that DescribeConfigs describes before it lets other tasks run."""
 
-_COORDINATOR_CONFIGS: Final = {
-    "num.partitions": "default_partitions",
-    "default.replication.factor": "default_replication_factor",
-    "min.insync.replicas": "default_min_insync_replicas",
-}
-"""Kafka's broker configs that correspond to coordinator settings in Streamkeep."""
-
+_ALTER_ACCESS: Final = Access([(ALTER, TOPIC)], "For a broker, `alter` on the cluster.")
 _UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics and brokers have configs.")
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The resource is listed more than once.")
-_READ_ONLY: Final = Failure(
+_NO_DEFAULTS: Final = Failure(
     ErrorCode.INVALID_REQUEST,
-    "Only topic configs and replication throttles can be changed. A broker reads its settings at start.",
+    f"A cluster-wide default needs feature level {DEFAULTS_FEATURE_LEVEL}: run `streamctl cluster upgrade`.",
 )
 
 
@@ -107,52 +103,56 @@ class ConfigHandlers(Handlers):
     def _topic_configs(self, name: str, call: Call) -> Configs | Failure:
         if failure := denial(call, DESCRIBE, name) or invalid_name(name):
             return failure
-        topic = self.broker.image().topic(name)
-        if topic is None:
+        image = self.broker.image()
+        if (topic := image.topic(name)) is None:
             return Failure(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic {name} does not exist.")
-        return describe_topic(topic.settings, topic.kafka_configs, topic.replication_factor)
+        return describe_topic(image, topic, topic.replication_factor)
 
     async def _broker_configs(self, resource: DescribeConfigsResource, call: Call) -> Configs | Failure:
         settings, keys = self.broker.settings, resource.configuration_keys
         if error := call.check(DESCRIBE, CLUSTER):
             return Failure(error, "Authorization failed.")
-        if not resource.resource_name:  # This asks for cluster-wide dynamic defaults, which do not exist.
-            return []
+        if not resource.resource_name:
+            return describe_cluster_configs(self.broker.image())
         if resource.resource_name != str(settings.id):
             return Failure(ErrorCode.INVALID_REQUEST, f"Broker {settings.id} describes only its own configs.")
-        values = _listener_values(self.broker, call.listener) + _broker_values(settings)
-        if not keys or not _COORDINATOR_CONFIGS.keys().isdisjoint(keys):
+        coordinator = {}
+        if not keys or not COORDINATOR_CONFIGS.keys().isdisjoint(keys):
+            request = DescribeProcessSettingsRequest()
             try:
-                values += await self._topic_defaults(call)
+                described = await self._forwarder.call(methods.DESCRIBE_PROCESS_SETTINGS, request, call.info)
             except StreamkeepError as failed:
                 return Failure.of(failed)
-        return [read_only_config(*each, ConfigSource.STATIC_BROKER) for each in values] + [
-            replace(
-                read_only_config(name, rate, ConfigType.LONG, ConfigSource.DYNAMIC_BROKER), read_only=False
-            )
-            for name, rate in broker_rates(self.broker.image(), settings.id).items()
-        ]
+            coordinator = {each.name: each.value for each in described.settings}
+        return describe_broker(self.broker.image(), settings, call.listener, coordinator)
 
-    async def _topic_defaults(self, call: Call) -> list[tuple[str, str | None, ConfigType]]:
-        """Ask the coordinator for the default settings of new topics.
-
-        The replication factor and min ISR are capped at the number of brokers, because some clients copy
-        these defaults into a CreateTopics request, which would otherwise fail.
-        """
-        request = DescribeProcessSettingsRequest()
-        described = await self._forwarder.call(methods.DESCRIBE_PROCESS_SETTINGS, request, call.info)
-        texts = {each.name: each.value for each in described.settings}
-        values = {name: int(texts[setting]) for name, setting in _COORDINATOR_CONFIGS.items()}
-        replicas = min(values["default.replication.factor"], len(self.broker.image().brokers))
-        values["default.replication.factor"] = replicas
-        values["min.insync.replicas"] = min(values["min.insync.replicas"], replicas)
-        return [(name, str(value), ConfigType.INT) for name, value in values.items()]
+    @handles(LIST_CONFIG_RESOURCES, access=Access([(DESCRIBE, CLUSTER)], "Omits topics without `describe`."))
+    async def list_config_resources(
+        self, request: ListConfigResourcesRequest, call: Call
+    ) -> ListConfigResourcesResponse:
+        if error := call.check(DESCRIBE, CLUSTER):
+            return ListConfigResourcesResponse(error_code=error)
+        image, kinds = self.broker.image(), set(request.resource_types) or set(ResourceType)
+        if not kinds <= set(ResourceType):
+            return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
+        names = {
+            ResourceType.TOPIC: await select(image.topic_ids, lambda name: call.may(DESCRIBE, TOPIC, name)),
+            ResourceType.BROKER: [str(each) for each in image.brokers],
+        }
+        return ListConfigResourcesResponse(
+            config_resources=[
+                ConfigResource(resource_name=name, resource_type=kind)
+                for kind, listed in names.items()
+                if kind in kinds
+                for name in listed
+            ]
+        )
 
     # --- changing ---
 
-    @handles(ALTER_CONFIGS, access=Access([(ALTER, TOPIC)]))
+    @handles(ALTER_CONFIGS, access=_ALTER_ACCESS)
     async def alter_configs(self, request: AlterConfigsRequest, call: Call) -> AlterConfigsResponse:
-        """Replace all of a topic's configs. Those that are not listed, or are null, return to the default."""
+        """Replace all of a resource's configs. Those that are null or not listed return to the default."""
         resources = [
             IncrementalResource(
                 resource_type=resource.resource_type,
@@ -167,7 +167,7 @@ class ConfigHandlers(Handlers):
         ]
         return await self._alter(resources, call, validate_only=request.validate_only, resets_others=True)
 
-    @handles(INCREMENTAL_ALTER_CONFIGS, access=Access([(ALTER, TOPIC)]))
+    @handles(INCREMENTAL_ALTER_CONFIGS, access=_ALTER_ACCESS)
     async def incremental_alter_configs(
         self, request: IncrementalAlterConfigsRequest, call: Call
     ) -> AlterConfigsResponse:
@@ -206,33 +206,49 @@ class ConfigHandlers(Handlers):
     async def _alter_broker(
         self, resource: IncrementalResource, call: Call, *, validate_only: bool, resets_others: bool
     ) -> Failure:
-        """Change a broker's replication throttles. It has no other dynamic config to set or to delete."""
+        """Change one broker's replication throttles or, under the empty name, the cluster's defaults."""
         if resource.resource_type != ResourceType.BROKER:
             return _UNSUPPORTED
         if error := call.check(ALTER, CLUSTER):
             return Failure(error, "Authorization failed.")
-        names = {each.name for each in resource.configs if each.config_operation != ConfigOperation.DELETE}
-        if not re.fullmatch("[0-9]{1,9}", resource.resource_name) or names - REPLICA_LISTS.keys():
-            return _READ_ONLY if names else SUCCESS
-        if names and (failure := self._forwarder.check_level("a replication throttle")):
-            return failure
-        configs = [each for each in resource.configs if each.name in REPLICA_LISTS] + [
-            IncrementalConfig(name=name, value=None, config_operation=ConfigOperation.DELETE)
-            for name in REPLICA_LISTS
-            if resets_others and name not in names
+        if not re.fullmatch("[0-9]{0,9}", resource.resource_name):
+            return Failure(ErrorCode.INVALID_REQUEST, "A broker's name is its id.")
+        broker_id = int(resource.resource_name) if resource.resource_name else None
+        listed = {each.name for each in resource.configs}
+        resets = [
+            IncrementalConfig(name=name, config_operation=ConfigOperation.DELETE)
+            for name in changeable_names(broker_id)
+            if resets_others and name not in listed
         ]
         try:
-            image = await self._forwarder.current_image(call.info)
-            changes = rate_changes(image, int(resource.resource_name), configs)
+            return await self._store(
+                broker_id, [*resource.configs, *resets], call, validate_only=validate_only
+            )
         except StreamkeepError as failed:
             return Failure.of_cluster(failed)
-        results = await self._forwarder.change_topics(
-            methods.ALTER_TOPIC_SETTINGS,
-            lambda some: AlterTopicSettingsRequest(topics=some, validate_only=validate_only),
-            changes,
-            call.info,
-        )
-        return next((each for each in results if isinstance(each, Failure)), SUCCESS)
+
+    async def _store(
+        self, broker_id: int | None, configs: Sequence[IncrementalConfig], call: Call, *, validate_only: bool
+    ) -> Failure:
+        forwarder = self._forwarder
+        image = await forwarder.current_image(call.info)
+        request = cluster_changes(image, broker_id, configs)
+        if broker_id is not None:
+            if request.kafka_configs and (failure := forwarder.check_level("a replication throttle")):
+                return failure
+            results = await forwarder.change_topics(
+                methods.ALTER_TOPIC_SETTINGS,
+                lambda some: AlterTopicSettingsRequest(topics=some, validate_only=validate_only),
+                topic_changes(image, broker_id, new_rates(configs)),
+                call.info,
+            )
+            if failure := next((each for each in results if isinstance(each, Failure)), None):
+                return failure
+        if image.feature_level < DEFAULTS_FEATURE_LEVEL:
+            return _NO_DEFAULTS if broker_id is None and request.kafka_configs else SUCCESS
+        request.validate_only = validate_only
+        (outcome,) = await forwarder.call_each(methods.ALTER_TOPIC_DEFAULTS, [request], call.info)
+        return outcome
 
     def _change(
         self, resource: IncrementalResource, call: Call, *, resets_others: bool
@@ -245,9 +261,12 @@ class ConfigHandlers(Handlers):
             for each in resource.configs
         ):
             return Failure(ErrorCode.INVALID_REQUEST, "Only the operation DELETE takes a null value.")
-        topic = None if resets_others else self.broker.image().topic(name)
+        image = self.broker.image()
+        topic = image.topic(name)
         try:
-            changes = setting_changes(resource.configs, topic)
+            changes = setting_changes(resource.configs, None if resets_others else topic)
+            if resets_others and topic is not None:
+                check_stays_tiered(image, topic, changes)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(name, changes.ignored)
@@ -261,35 +280,6 @@ class ConfigHandlers(Handlers):
             kafka_configs=changes.configs,
             unset_kafka_configs=changes.unset_configs,
         )
-
-
-def _listener_values(broker: BrokerServices, listener: str) -> list[tuple[str, str | None, ConfigType]]:
-    """Return the broker's address on the client's listener, which is the only one that it need know."""
-    registered = broker.image().brokers.get(broker.settings.id)
-    listeners = () if registered is None else registered.registration.listeners
-    addresses = [f"{each.name.upper()}://{each.address}" for each in listeners if each.name == listener]
-    return [("advertised.listeners", ",".join(addresses), ConfigType.LIST)]
-
-
-def _broker_values(settings: BrokerSettings) -> list[tuple[str, str | None, ConfigType]]:
-    """Return the name, value and type of each broker config that is reported to Kafka's admin tools."""
-    topic_defaults = TopicSettings.of()
-    auto_creates = settings.kafka_auto_create_topics == "on"
-    return [
-        ("auto.create.topics.enable", "true" if auto_creates else "false", ConfigType.BOOLEAN),
-        ("broker.id", str(settings.id), ConfigType.INT),
-        ("broker.rack", settings.rack or None, ConfigType.STRING),
-        ("delete.topic.enable", "true", ConfigType.BOOLEAN),
-        ("inter.broker.protocol.version", PROTOCOL_VERSION, ConfigType.STRING),
-        ("log.cleanup.policy", topic_defaults.cleanup_policy, ConfigType.LIST),
-        ("log.dirs", ",".join(map(str, settings.data_dirs)), ConfigType.LIST),
-        ("log.retention.bytes", str(topic_defaults.retention_bytes), ConfigType.LONG),
-        ("log.retention.ms", str(topic_defaults.retention_ms), ConfigType.LONG),
-        ("message.max.bytes", str(MAX_BATCH_BYTES), ConfigType.INT),
-        ("node.id", str(settings.id), ConfigType.INT),
-        ("offsets.retention.minutes", str(settings.offset_retention_ms // 60_000), ConfigType.INT),
-        ("transaction.max.timeout.ms", str(settings.transaction_max_timeout_ms), ConfigType.INT),
-    ]
 
 
 def _described(

@@ -28,6 +28,7 @@ from streamkeep_broker.kafka.handlers.transactions import transaction_error
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import group_offsets as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_broker.kafka.wire.log_offsets import EARLIEST_TIMESTAMP
 from streamkeep_broker.transactions.host_calls import KafkaWriter
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import (
@@ -52,9 +53,10 @@ from streamkeep_common.errors import (
     from_proto,
     raise_if_error,
 )
-from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
+from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage, PartitionImage
 from streamkeep_common.image.history import recovery_time_ms
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
+from streamkeep_proto.v1.broker_pb2 import EARLIEST, ListOffsetsRequest
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
     DeleteOffsetsRequest,
@@ -112,8 +114,36 @@ class GroupOffsetHandlers(Handlers):
             await self.broker.access.throttling.delay_call(
                 call.info, sum(each.ByteSize() for each in offsets)
             )
-            errors = await store(offsets)
+            errors = await self._resolve_earliest(offsets, image) or await store(offsets)
         return [_result(each.name, resolved, errors) for each, resolved in zip(topics, targets, strict=True)]
+
+    async def _resolve_earliest(
+        self, offsets: Sequence[TopicOffsets], image: ClusterImage
+    ) -> dict[Partition, ErrorCode]:
+        """Replace each offset -2, with which admin clients reset a group, by its partition's log start.
+
+        If a leader cannot tell, returns an error for every partition, on which clients retry.
+        """
+        by_leader: dict[int, list[tuple[PartitionImage, PartitionOffset]]] = {}
+        for topic in offsets:
+            for item in topic.partitions:
+                if item.offset == EARLIEST_TIMESTAMP:
+                    known = image.topics[topic.topic_id].partitions[item.partition]
+                    by_leader.setdefault(known.leader, []).append((known, item))
+        try:
+            for leader, items in by_leader.items():
+                request = ListOffsetsRequest()
+                for known, _ in items:
+                    request.partitions.add(
+                        topic_id=known.topic_id, partition=known.partition, position=EARLIEST
+                    )
+                response = await self.broker.hosts.peers.call(leader, methods.LIST_OFFSETS, request)
+                for (_, item), listed in zip(items, response.offsets, strict=True):
+                    raise_if_error(listed.error)
+                    item.offset, item.leader_epoch, item.is_epoch_zero = listed.offset, 0, False
+        except StreamkeepError:
+            return _fail_all(offsets, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        return {}
 
     async def _commit(
         self, request: wire.OffsetCommitRequest, call: Call, offsets: Sequence[TopicOffsets]

@@ -90,12 +90,18 @@ class MetadataHandlers(Handlers):
                 error_message="Only brokers serve the Kafka protocol; connect with bootstrap.servers.",
             )
         image = self.broker.image()
-        brokers = endpoints(image, call.listener)
+        brokers = endpoints(image, call.listener, with_fenced=request.include_fenced_brokers)
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
-            controller_id=min(brokers, default=-1),
+            controller_id=min(filter(image.is_live, brokers), default=-1),
             brokers=[
-                DescribeClusterBroker(broker_id=broker_id, host=host, port=port, rack=rack)
+                DescribeClusterBroker(
+                    broker_id=broker_id,
+                    host=host,
+                    port=port,
+                    rack=rack,
+                    is_fenced=not image.is_live(broker_id),
+                )
                 for broker_id, (host, port, rack) in brokers.items()
             ],
             cluster_authorized_operations=call.authorized_operations(

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder, bounded_timeout_ms
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
-from streamkeep_broker.kafka.throttles import move_rates
 from streamkeep_broker.kafka.wire import replicas as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
@@ -49,15 +48,12 @@ class ReassignmentHandlers(Handlers):
             or (not may_resize and (failure := _resizes(image, key, replicas)))
         }
         valid = {key: replicas for key, replicas in targets.items() if key not in failures}
-        rates = move_rates(image, valid)
-        for rate_bytes in sorted({rates.get(key, 0) for key in valid}):
-            some = {key: replicas for key, replicas in valid.items() if rates.get(key, 0) == rate_bytes}
-            failures |= await self._reassign(some, call, bounded_timeout_ms(request.timeout_ms), rate_bytes)
+        failures |= await self._reassign(valid, call, bounded_timeout_ms(request.timeout_ms))
         response.responses = [_results(topic, failures) for topic in request.topics]
         return response
 
     async def _reassign(
-        self, targets: _Targets, call: Call, timeout_ms: int, rate_bytes: int
+        self, targets: _Targets, call: Call, timeout_ms: int
     ) -> dict[NamedPartition, Failure]:
         """Carry out the changes, and return those that failed.
 
@@ -67,7 +63,7 @@ class ReassignmentHandlers(Handlers):
         cancellations = {key: None for key, replicas in targets.items() if replicas is None}
         moves = {key: replicas for key, replicas in targets.items() if replicas is not None}
         failures = await self._forward(cancellations, call, timeout_ms)
-        failures |= await self._forward(moves, call, timeout_ms, rate_bytes)
+        failures |= await self._forward(moves, call, timeout_ms)
         busy = [
             key for key, failure in failures.items() if failure.code == ErrorCode.REASSIGNMENT_IN_PROGRESS
         ]
@@ -78,15 +74,13 @@ class ReassignmentHandlers(Handlers):
             else:
                 del failures[key]
         failures |= await self._forward(
-            {key: moves[key] for key in busy if key not in failures}, call, timeout_ms, rate_bytes
+            {key: moves[key] for key in busy if key not in failures}, call, timeout_ms
         )
         if len(failures) < len(targets):
             await Forwarder(self.broker).catch_up(call.info)
         return failures
 
-    async def _forward(
-        self, targets: _Targets, call: Call, timeout_ms: int, rate_bytes: int = 0
-    ) -> dict[NamedPartition, Failure]:
+    async def _forward(self, targets: _Targets, call: Call, timeout_ms: int) -> dict[NamedPartition, Failure]:
         """Forward changes that are either all cancellations or all moves, and return those that failed."""
         keys = list(targets)
         failures: dict[NamedPartition, Failure] = {}
@@ -97,7 +91,6 @@ class ReassignmentHandlers(Handlers):
                     request.cancel.partitions.add(topic=topic, partition=number)
                 else:
                     request.explicit.partitions.add(topic=topic, partition=number, replicas=replicas)
-                    request.explicit.rate_bytes = rate_bytes
             try:
                 response = await Forwarder(self.broker).call(
                     methods.REASSIGN_PARTITIONS, request, call.info, timeout_ms=timeout_ms

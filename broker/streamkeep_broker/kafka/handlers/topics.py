@@ -37,7 +37,7 @@ from streamkeep_broker.kafka.wire.topics import (
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import ALTER, CREATE, DELETE, DESCRIBE, TOPIC
 from streamkeep_common.errors import InvalidTopicNameError, StreamkeepError
-from streamkeep_common.image import INTERNAL_TOPIC_LEVELS
+from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, TopicImage
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.topics import check_topic_name
 from streamkeep_proto.v1 import coordinator_pb2 as native
@@ -121,8 +121,9 @@ class TopicHandlers(Handlers):
                 topic_id=result.topic_id or NO_UUID,
                 topic_config_error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
             )
-        created = self.broker.image().topics.get(result.topic_id)
-        stored = item if created is None else created
+        image = self.broker.image()
+        planned = TopicImage(b"", item.name, overrides=item.settings, kafka_configs=item.kafka_configs)
+        stored = image.topics.get(result.topic_id) or planned
         return CreatableTopicResult(
             name=topic.name,
             topic_id=result.topic_id or NO_UUID,
@@ -135,7 +136,7 @@ class TopicHandlers(Handlers):
                     read_only=each.read_only,
                     config_source=each.config_source,
                 )
-                for each in describe_topic(stored.settings, stored.kafka_configs, result.replication_factor)
+                for each in describe_topic(image, stored, result.replication_factor)
             ],
         )
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from streamkeep_broker.broker_services import BrokerServices
+from streamkeep_broker.groups.topics import compile_pattern
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.lookup import find_topic_id
 from streamkeep_broker.kafka.handlers.groups import CoordinatorHandlers, check_group, group_error
@@ -22,6 +23,7 @@ from streamkeep_common import methods
 from streamkeep_common.authorization.terms import DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID, WRITE
 from streamkeep_common.errors import (
     ConcurrentTransactionsError,
+    InvalidGroupRequestError,
     InvalidSettingError,
     ProducerFencedError,
     StreamkeepError,
@@ -216,6 +218,10 @@ class TransactionHandlers(Handlers):
         states, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
         started_before_ms = self.broker.clock.now_ms() - request.duration_filter
         try:
+            pattern = request.transactional_id_pattern and compile_pattern(request.transactional_id_pattern)
+        except InvalidGroupRequestError:
+            return wire.ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION)
+        try:
             listed = [
                 wire.ListedTransaction(
                     transactional_id=transactional_id,
@@ -226,6 +232,7 @@ class TransactionHandlers(Handlers):
                 if (not states or _STATES[record.state] in states)
                 and (not producer_ids or record.ticket.producer_id in producer_ids)
                 and (request.duration_filter < 0 or record.started_ms < started_before_ms)
+                and (not pattern or pattern.fullmatch(transactional_id))
             ]
         except StreamkeepError as error:
             return wire.ListTransactionsResponse(error_code=transaction_error(error))

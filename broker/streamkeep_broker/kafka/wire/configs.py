@@ -1,4 +1,4 @@
-"""The messages about settings: DescribeConfigs, AlterConfigs and IncrementalAlterConfigs."""
+"""The messages about settings: describing and altering configs, and listing the resources that have them."""
 
 from __future__ import annotations
 
@@ -10,10 +10,13 @@ from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, field, 
 
 
 class ResourceType(IntEnum):
-    """The kinds of resources whose configuration is served."""
+    """Kafka's kinds of resources with configs. Only topics and brokers have any here."""
 
     TOPIC = 2
     BROKER = 4
+    BROKER_LOGGER = 8
+    CLIENT_METRICS = 16
+    GROUP = 32
 
 
 class ConfigSource(IntEnum):
@@ -21,6 +24,7 @@ class ConfigSource(IntEnum):
 
     TOPIC = 1
     DYNAMIC_BROKER = 2
+    DYNAMIC_DEFAULT_BROKER = 3
     STATIC_BROKER = 4
     DEFAULT = 5
 
@@ -166,4 +170,33 @@ INCREMENTAL_ALTER_CONFIGS: Final = Api(
     flexible_since=1,
     request=IncrementalAlterConfigsRequest,
     response=AlterConfigsResponse,
+)
+
+
+@message
+class ListConfigResourcesRequest:
+    resource_types: Sequence[Int8] = field(since=1, default=(ResourceType.CLIENT_METRICS,))
+
+
+@message
+class ConfigResource:
+    resource_name: str
+    resource_type: Int8 = field(since=1, default=ResourceType.CLIENT_METRICS)
+
+
+@message
+class ListConfigResourcesResponse:
+    throttle_time_ms: Int32 = 0
+    error_code: Int16 = 0
+    config_resources: Sequence[ConfigResource] = ()
+
+
+LIST_CONFIG_RESOURCES: Final = Api(
+    key=74,
+    name="ListConfigResources",
+    min_version=0,
+    max_version=1,
+    flexible_since=0,
+    request=ListConfigResourcesRequest,
+    response=ListConfigResourcesResponse,
 )

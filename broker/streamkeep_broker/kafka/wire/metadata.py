@@ -80,6 +80,7 @@ METADATA: Final = Api(
 class DescribeClusterRequest:
     include_cluster_authorized_operations: bool = False
     endpoint_type: Int8 = field(since=1, default=BROKER_ENDPOINTS)
+    include_fenced_brokers: bool = field(since=2, default=False)
 
 
 @message
@@ -88,6 +89,7 @@ class DescribeClusterBroker:
     host: str
     port: Int32
     rack: str | None
+    is_fenced: bool = field(since=2, default=False)
 
 
 @message
@@ -106,7 +108,7 @@ DESCRIBE_CLUSTER: Final = Api(
     key=60,
     name="DescribeCluster",
     min_version=0,
-    max_version=1,
+    max_version=2,
     flexible_since=0,
     request=DescribeClusterRequest,
     response=DescribeClusterResponse,

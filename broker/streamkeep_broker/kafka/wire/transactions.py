@@ -148,6 +148,7 @@ class ListTransactionsRequest:
     state_filters: Sequence[str] = ()
     producer_id_filters: Sequence[Int64] = ()
     duration_filter: Int64 = field(since=1, default=-1)
+    transactional_id_pattern: str | None = field(since=2, default=None)
 
 
 @message
@@ -169,7 +170,7 @@ LIST_TRANSACTIONS: Final = Api(
     key=66,
     name="ListTransactions",
     min_version=0,
-    max_version=1,
+    max_version=2,
     flexible_since=0,
     request=ListTransactionsRequest,
     response=ListTransactionsResponse,

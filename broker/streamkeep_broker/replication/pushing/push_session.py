@@ -55,6 +55,9 @@ CHUNKS_PER_S = 4
 Data then flows evenly, and the follower's disk stays available for other partitions' flushes.
 """
 
+RATE_CHECK_S = 2.0
+"""How soon a throttled replica notices a new rate. At a low rate, one batch can take hours to pay for."""
+
 LATE_S = 0.02
 """The most unused time that a rate-limited stream may make up for by sending a burst."""
 
@@ -104,6 +107,7 @@ class PushSubscription(StreamSubscription, Generic[S]):
         "heard_s",
         "logged",
         "next_offset",
+        "paced_rates",
         "pushed",
         "share_bytes",
         "source",
@@ -134,6 +138,8 @@ class PushSubscription(StreamSubscription, Generic[S]):
         """
         self.unflushed_bytes = 0
         self.throttled_until_s: float | None = None
+        self.paced_rates = (-1, -1)
+        """The topic's and the move's rate from which `throttled_until_s` was computed."""
         self.heard_s = 0.0
 
     @property
@@ -343,8 +349,12 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         self._all_throttled = self._paid_until_s > now_s
         while self._throttled and self._throttled[0][0] <= now_s:
             _, _, subscription = heappop(self._throttled)
-            subscription.throttled_until_s = None
-            self.offer(subscription)
+            rates = subscription.source.rate_bytes, subscription.source.move_rate_bytes
+            if (subscription.throttled_until_s or 0.0) > now_s and rates == subscription.paced_rates:
+                self._hold(subscription, now_s)
+            else:
+                subscription.throttled_until_s = None
+                self.offer(subscription)
         ends_s = [self._paid_until_s] if self._all_throttled else []
         if self._throttled:
             ends_s.append(self._throttled[0][0])
@@ -363,8 +373,14 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         if (rate < 0 and move_rate < 0) or source.is_awaited:
             return
         subscription.throttled_until_s = now_s + max(size_bytes / rate, gained_bytes / move_rate)
+        subscription.paced_rates = rate, move_rate
+        self._hold(subscription, now_s)
+
+    def _hold(self, subscription: PushSubscription[S], now_s: float) -> None:
+        """Schedule the end of a throttle, or an earlier check of whether its rate has changed."""
         self._throttle_count += 1
-        heappush(self._throttled, (subscription.throttled_until_s, self._throttle_count, subscription))
+        check_s = min(subscription.throttled_until_s or 0.0, now_s + RATE_CHECK_S)
+        heappush(self._throttled, (check_s, self._throttle_count, subscription))
 
     def _gain(self, subscription: PushSubscription[S], size_bytes: int) -> int:
         """Return by how many bytes sending `size_bytes` reduced the follower's lag.

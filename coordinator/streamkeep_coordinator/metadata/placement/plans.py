@@ -6,6 +6,7 @@ a topic's replication factor, or cancel reassignments.
 The response has one outcome per affected partition. Partitions that already have their target replicas, or
 are moving to them, are omitted, so retrying after a lost response reports only the remaining work. One
 request starts only as many moves as fit in a log entry, and the caller repeats it until no move is left.
+An explicit plan with a rate also gives that rate to the partitions that are already moving to its targets.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import ClusterImage, PartitionImage, TopicImage
 from streamkeep_common.image.features import MOVE_RATE_FEATURE_LEVEL
+from streamkeep_common.image.throttles import throttled_topics
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST, MAX_REPLICATION_FACTOR
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_named_partition, find_topic
@@ -37,6 +39,7 @@ from streamkeep_coordinator.metadata.placement.placement import (
     candidates,
     too_few,
 )
+from streamkeep_coordinator.metadata.placement.rates import share_throttles, with_rate
 from streamkeep_coordinator.metadata.placement.reassign import (
     begin_reassignment,
     brokers_to_copy,
@@ -79,6 +82,8 @@ def reassign_partitions(
     draft = Draft(image)
     outcomes = islice(_outcomes(draft, image, request), MAX_MOVES_PER_REQUEST)
     answer = ReassignPartitionsResponse(outcomes=outcomes)
+    if not request.explicit.HasField("rate_bytes") and throttled_topics(image):
+        draft.write(*share_throttles(image, draft.image))
     return draft.decide(answer, validate_only=request.validate_only)
 
 
@@ -87,7 +92,8 @@ def _outcomes(
 ) -> Iterator[ReassignmentOutcome]:
     match request.WhichOneof("plan"):
         case "explicit":
-            if rate_bytes := request.explicit.rate_bytes:
+            rate_bytes = request.explicit.rate_bytes if request.explicit.HasField("rate_bytes") else None
+            if rate_bytes:
                 check_level(image, MOVE_RATE_FEATURE_LEVEL, "a rate limit for moves")
             return _carry_out(draft, image, ExplicitTargets(image, request.explicit), rate_bytes)
         case "empty_broker":
@@ -110,16 +116,24 @@ def repair_racks(image: ClusterImage, *, name: str) -> Decision[ReassignPartitio
 
 
 def _carry_out(
-    draft: Draft, image: ClusterImage, plan: Plan, rate_bytes: int = 0
+    draft: Draft, image: ClusterImage, plan: Plan, rate_bytes: int | None = None
 ) -> Iterator[ReassignmentOutcome]:
     def move(topic: TopicImage, partition: PartitionImage) -> ReassignmentOutcome | None:
         target = plan.target(topic, partition)
         if target is None:
+            if (
+                rate_bytes is not None
+                and partition.adding_replicas
+                and rate_bytes != partition.move_rate_bytes
+            ):
+                draft.write(with_rate(partition, rate_bytes))
             return None
         check_idle(topic, partition)
         minimum = min_insync_replicas(topic)
         draft.write(
-            begin_reassignment(image, partition, target, min_insync_replicas=minimum, rate_bytes=rate_bytes)
+            begin_reassignment(
+                image, partition, target, min_insync_replicas=minimum, rate_bytes=rate_bytes or 0
+            )
         )
         return _outcome(topic, partition, target.replicas, brokers_to_copy(partition, target))
 
@@ -188,6 +202,7 @@ class EmptyBrokerTargets:
             raise UnknownBrokerError(f"there is no broker {plan.broker_id}")
         self._broker_id = plan.broker_id
         self._image = image
+        self._racks = Racks(image.brokers.values())
         self._placement = Placement(image)
 
     def partitions(self) -> Iterator[tuple[str, int]]:
@@ -201,12 +216,17 @@ class EmptyBrokerTargets:
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed:
         """Return the partition's replicas, with another broker in place of the one that is being emptied.
 
-        Raises InvalidReplicaAssignmentError if no other broker is available.
+        If no other broker is available, a spare replica is dropped. Any other raises
+        InvalidReplicaAssignmentError.
         """
         check_idle(topic, partition)
         kept = [each for each in partition.replicas if each != self._broker_id]
         brokers = [self._image.brokers[each] for each in kept]
         found = self._placement.extend(brokers, 1, without=self._broker_id)
+        if found is None and self._racks.is_spare(
+            partition.replicas, self._broker_id, is_internal=topic.internal
+        ):
+            found = Placed((), ())
         if found is None:
             raise InvalidReplicaAssignmentError(
                 f"no other live broker has room for a replica of {topic.name}-{partition.partition}: add a "

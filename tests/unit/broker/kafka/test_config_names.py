@@ -7,12 +7,14 @@ from hypothesis import strategies as st
 from streamkeep_broker.kafka.configs import (
     IGNORED_CONFIGS,
     SettingChanges,
+    check_stays_tiered,
     describe_topic,
     setting_changes,
 )
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, IncrementalConfig
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
-from streamkeep_common.image import TopicImage
+from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.model import Defaults
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.kafka_names import MAX_LONG, TOPIC_CONFIGS
 
@@ -23,7 +25,8 @@ def change(name, value, operation=ConfigOperation.SET, current=None):
 
 
 def shown(name, settings, replication_factor=3, given=None):
-    return {each.name: each.value for each in describe_topic(settings, given or {}, replication_factor)}[name]
+    topic = TopicImage(b"", "t", overrides=settings, kafka_configs=given or {})
+    return {each.name: each.value for each in describe_topic(ClusterImage(), topic, replication_factor)}[name]
 
 
 def test_every_topic_setting_has_exactly_one_kafka_name():
@@ -32,7 +35,8 @@ def test_every_topic_setting_has_exactly_one_kafka_name():
 
 
 def test_a_described_topic_can_be_created_again_with_the_same_settings():
-    configs = [IncrementalConfig(name=each.name, value=each.value) for each in describe_topic({}, {}, 3)]
+    described = describe_topic(ClusterImage(), TopicImage(b"", "t"), 3)
+    configs = [IncrementalConfig(name=each.name, value=each.value) for each in described]
 
     assert setting_changes(configs, None).set == TOPIC_SETTINGS.defaults()
 
@@ -102,6 +106,9 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
         ("flush.ms", "-1"),
         ("segment.index.bytes", str(2**31)),
         ("preallocate", "yes"),
+        ("message.timestamp.difference.max.ms", "3600000"),
+        ("remote.log.copy.disable", "true"),
+        ("remote.log.delete.on.disable", "true"),
         ("leader.replication.throttled.replicas", "1"),
     ],
 )
@@ -137,6 +144,7 @@ def test_a_name_that_kafka_does_not_know_is_refused(name):
         ("compression.gzip.level", "+05"),
         ("flush.ms", "0" * 30),
         ("internal.segment.bytes", "1024"),
+        ("message.timestamp.difference.max.ms", str(MAX_LONG)),
     ],
 )
 def test_configs_without_a_counterpart_are_reported_as_ignored(name, value):
@@ -173,3 +181,11 @@ def test_a_repeated_name_or_an_unknown_operation_is_an_invalid_request():
         setting_changes([IncrementalConfig(name="retention.ms", value="1")] * 2, None)
     with pytest.raises(InvalidRequestError, match="operation 9"):
         change("retention.ms", "1", 9)
+
+
+def test_replacing_all_configs_turns_tiering_off_only_if_it_says_so():
+    tiered = TopicImage(b"", "t", settings={"tier": "on"}, overrides={"tier": "on"})
+    check_stays_tiered(ClusterImage(), tiered, change("remote.storage.enable", "false"))
+    check_stays_tiered(ClusterImage(defaults=Defaults({"tier": "on"})), tiered, change("retention.ms", "1"))
+    with pytest.raises(InvalidSettingError, match="would stop the uploads"):
+        check_stays_tiered(ClusterImage(), tiered, change("retention.ms", "1"))

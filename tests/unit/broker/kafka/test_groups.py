@@ -218,7 +218,7 @@ async def test_each_partition_of_a_commit_succeeds_or_fails_alone(client, group)
 
 async def test_committing_a_negative_offset_leaves_no_offset(client, group):
     await commit(client, group, {("orders", 0): 5, ("orders", 1): 6})
-    assert await commit(client, group, {("orders", 0): -2}) == [0]
+    assert await commit(client, group, {("orders", 0): -1}) == [0]
     assert await committed(client, group, [("orders", 0), ("orders", 1)]) == [-1, 6]
 
 

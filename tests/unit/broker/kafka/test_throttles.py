@@ -1,9 +1,9 @@
 """Replication throttles, as `kafka-reassign-partitions.sh --throttle` sets and removes them."""
 
 from streamkeep import Producer
-from streamkeep_broker.kafka.throttles import FOLLOWER_RATE, LEADER_RATE, REPLICA_LISTS
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, ResourceType
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_common.image.throttles import FOLLOWER_RATE, LEADER_RATE, REPLICA_LISTS
 from streamkeep_common.limits import MIB
 from tests.unit.broker.kafka.test_administration import alter, describe, overrides
 from tests.unit.broker.kafka.test_replica_administration import create, ongoing, reassign, three_brokers
@@ -14,6 +14,10 @@ SET, DELETE = ConfigOperation.SET, ConfigOperation.DELETE
 async def set_rates(client, broker_id, rate, operation=SET):
     changes = [(operation, name, rate) for name in REPLICA_LISTS]
     return await alter(client, str(broker_id), *changes, kind=ResourceType.BROKER)
+
+
+def move_rates(world):
+    return [each.move_rate_bytes for each in world.broker.watch.image.topic("t").partitions]
 
 
 async def rates(world, broker_id):
@@ -34,10 +38,16 @@ async def test_throttled_moves_share_their_brokers_rate_until_they_end(world, cl
     for other in ("broker-2", "broker-3"):
         world.fabric.cut_both("broker-1", other)
     assert await reassign(client, {0: [2], 1: [3], 2: [2]}) == [0, 0, 0]
-    partitions = world.broker.watch.image.topic("t").partitions
-    assert [each.move_rate_bytes for each in partitions] == [100_000, 100_000, 0]
-    assert await set_rates(client, 1, "5") == ErrorCode.INVALID_REQUEST
-    assert not await set_rates(client, 1, "200000")
+    assert move_rates(world) == [100_000, 100_000, 0]
+    assert not await set_rates(client, 1, "50")
+    assert move_rates(world) == [25, 25, 0]
+    assert not await set_rates(client, 1, None, DELETE)
+    assert move_rates(world) == [200_000, 200_000, 0]
+    assert not await alter(client, "t", (SET, REPLICA_LISTS[FOLLOWER_RATE], "0:2,2:2"))
+    assert move_rates(world) == [100_000, 0, 100_000]
+    assert not await set_rates(client, "", "80")
+    assert move_rates(world) == [40, 40, 100_000]
+    assert not await set_rates(client, "", None, DELETE)
     await reassign(client, {0: None, 1: None, 2: None})
 
     assert not await set_rates(world.connect(2), 2, None, DELETE)
@@ -61,13 +71,26 @@ async def test_a_throttle_slows_a_move_down(world, client):
 
 
 @three_brokers
-async def test_a_rate_that_is_invalid_or_would_be_lost_is_refused(world, client):
+async def test_a_move_that_a_throttle_has_all_but_stopped_goes_on_once_it_is_deleted(world, client):
     await create(client, {0: [1]})
-    assert await set_rates(client, 1, "1000") == ErrorCode.INVALID_REQUEST
-    await alter(client, "t", (SET, REPLICA_LISTS[LEADER_RATE], "0:1"))
+    async with world.client() as native, Producer(native) as producer:
+        for _ in range(48):
+            await producer.send("t", world.rng.randbytes(MIB // 2))
+    await set_rates(client, 2, "1")
+    await alter(client, "t", (SET, REPLICA_LISTS[FOLLOWER_RATE], "*"))
+    await reassign(client, {0: [2]})
 
+    await world.sleep(30)
+    assert await ongoing(client) == [([2], [1])]
+    await set_rates(client, 2, None, DELETE)
+    await world.sleep(10)
+    assert await ongoing(client) == []
+
+
+@three_brokers
+async def test_an_invalid_rate_is_refused(world, client):
     for wrong in ("-1", "fast", None):
-        assert await set_rates(client, 1, wrong) == ErrorCode.INVALID_CONFIG
+        assert await set_rates(client, 1, wrong) == ErrorCode.INVALID_REQUEST
     assert await rates(world, 1) == []
 
 

@@ -337,6 +337,7 @@ def test_transactions_are_described_with_the_client_epoch_and_listed_by_state_pr
         assert await listed(producer_id_filters=[found.producer_id]) == ["copier"]
         assert await listed(state_filters=["Ongoing"], duration_filter=4_000) == ["copier"]
         assert await listed(state_filters=["Ongoing"], duration_filter=9_000) == []
+        assert await listed(transactional_id_pattern="c.*r|dle") == ["copier"]
 
     run(story)
 

@@ -41,6 +41,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     FeatureLevelRecord,
     MetadataRecord,
 )
+from tests.unit.coordinator.metadata.layout import Layout
 
 
 def cluster(brokers: int, level: int = 4) -> ClusterImage:
@@ -166,3 +167,27 @@ def test_an_internal_topic_can_be_created_when_every_disk_is_full() -> None:
     image = apply(image, records, image.index + 1)[0]
     decision = create_internal_topic(image, name=OFFSETS_TOPIC, chosen_id=b"o" * 16, defaults=TopicDefaults())
     assert carry_out(image, decision).topic(OFFSETS_TOPIC).replication_factor == 3
+
+
+def test_the_shards_of_one_machine_do_not_count_as_more_machines() -> None:
+    site = Layout(0)
+    site.write(MetadataRecord(feature_level=FeatureLevelRecord(level=4)))
+    for broker_id in (1, 1001, 2001, 2):
+        site.register(broker_id, rack="rack")
+        site.fence(broker_id, fenced=False)
+        site.image = with_offsets_topic(site.image)
+        assert (lacking_replicas(site.image) is not None) == (broker_id == 2)
+
+
+def test_emptying_a_broker_drops_only_spare_replicas_that_no_broker_can_take() -> None:
+    site = Layout(0)
+    site.write(MetadataRecord(feature_level=FeatureLevelRecord(level=4)))
+    for broker_id in (1, 1001, 2):
+        site.register(broker_id, rack="rack")
+        site.fence(broker_id, fenced=False)
+    site.image = with_offsets_topic(site.image)
+    site.topic("t", [1, 1001, 2])
+    site.register(2, rack="rack", draining=True)
+    assert [each.topic for each in site.empty(2) if each.HasField("error")] == ["t"]
+    assert not [each for each in site.empty(1001) if each.HasField("error")]
+    assert (site.partition().replicas, site.partition(OFFSETS_TOPIC).replicas) == ((1, 2), (1,))
