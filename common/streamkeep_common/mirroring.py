@@ -44,6 +44,19 @@ def is_being_restored(mirror: MirrorRecord) -> bool:
     return mirror.state in MIRROR_STATES and _RESTORE_LINK.fullmatch(mirror.link) is not None
 
 
+def skipped_offsets(mirror: MirrorRecord, partitions: int) -> dict[int, range]:
+    """Return the offsets that a topic's latest failover or restore leaves unused, by partition.
+
+    The lost cluster may have had more partitions than its copy. One that is added later therefore skips to
+    the highest offset at which the others have continued.
+    """
+    starts = {each.partition: each.offset for each in mirror.branches}
+    gaps = {it.partition: range(starts.get(it.partition, it.offset), it.offset) for it in mirror.promotions}
+    if mirror.state in MIRROR_STATES or not any(gaps.values()):
+        return gaps
+    return dict.fromkeys(range(partitions), range(max(each.stop for each in gaps.values()))) | gaps
+
+
 def first_own_producer_id(cluster_id: str) -> int:
     """Return the point in `OWN_PRODUCER_IDS` from which this cluster counts. It differs for each cluster."""
     return OWN_PRODUCER_IDS[int.from_bytes(sha256(cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)]

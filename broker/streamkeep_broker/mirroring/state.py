@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_common.image import TopicImage
-from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.mirroring import MIRROR_STATES, skipped_offsets
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, MirrorCut, MirrorPromotion, MirrorRecord
 
 
@@ -86,23 +86,22 @@ class MirrorIndex:
 
     def __init__(self) -> None:
         self._record: MirrorRecord | None = None
+        self._partitions = 0
         self._cuts: defaultdict[int, list[MirrorCut]] = defaultdict(list)
         self._promotions: dict[int, MirrorPromotion] = {}
-        self._branches: dict[int, int] = {}
+        self._skipped: dict[int, range] = {}
 
     def find(self, topic: TopicImage, partition: int) -> PartitionMirror | None:
         """Return the partition's mirroring state, or None if mirroring has never affected its topic."""
         record = topic.mirror
         if record is None:
             return None
-        if record is not self._record:
-            self._record, self._cuts = record, defaultdict(list)
+        if record is not self._record or len(topic.partitions) != self._partitions:
+            self._record, self._partitions, self._cuts = record, len(topic.partitions), defaultdict(list)
+            self._skipped = skipped_offsets(record, self._partitions)
             self._promotions = {each.partition: each for each in record.promotions}
-            self._branches = {each.partition: each.offset for each in record.branches}
             for cut in record.cuts:
                 self._cuts[cut.partition].append(cut)
-        promotion = self._promotions.get(partition)
-        end = 0 if promotion is None else promotion.offset
-        skipped = range(self._branches.get(partition, end), end)
+        promotion, skipped = self._promotions.get(partition), self._skipped.get(partition, range(0))
         demotion_epoch = record.demotion_epochs[partition] if partition < len(record.demotion_epochs) else 0
         return PartitionMirror(record, self._cuts[partition], promotion, skipped, demotion_epoch)

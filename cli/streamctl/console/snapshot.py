@@ -18,6 +18,7 @@ from streamctl.reports.problems import Problem
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
+from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
@@ -295,14 +296,11 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
 
 def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:
     """Count a topic's offsets, without the millions that its latest failover or restore has skipped."""
-    starts = {each.partition: each.offset for each in topic.mirror.branches}
-    ends = {each.partition: each.offset for each in topic.mirror.promotions}
-    total = 0
+    gaps, total = skipped_offsets(topic.mirror, len(topic.partitions)), 0
     for each in leaders:
         first, end = each.log_start_offset, each.high_watermark
-        gap_end = ends.get(each.partition, 0)
-        gap = range(max(first, starts.get(each.partition, gap_end)), min(end, gap_end))
-        total += len(range(first, end)) - len(gap)
+        gap = gaps.get(each.partition, range(0))
+        total += len(range(first, end)) - len(range(max(first, gap.start), min(end, gap.stop)))
     return total
 
 

@@ -29,6 +29,7 @@ from streamkeep_common.errors import InvalidRequestError, StreamkeepError, Unkno
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
+from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     OffsetRange,
@@ -464,11 +465,10 @@ def _failover_gaps(topic: TopicImage | None) -> dict[int, tuple[int, int]]:
     """Return the start and end of the offsets that the topic's latest failover has skipped, by partition."""
     if topic is None or topic.mirror is None:
         return {}
-    starts = {each.partition: each.offset for each in topic.mirror.branches}
     if topic.mirror.state == TOPIC_PROMOTING:  # The skip is under way, and its end is not recorded yet.
-        return {partition: (start, END) for partition, start in starts.items()}
-    promotions = () if topic.is_mirror else topic.mirror.promotions
-    return {each.partition: (starts.get(each.partition, each.offset), each.offset) for each in promotions}
+        return {each.partition: (each.offset, END) for each in topic.mirror.branches}
+    gaps = {} if topic.is_mirror else skipped_offsets(topic.mirror, len(topic.partitions))
+    return {partition: (each.start, each.stop) for partition, each in gaps.items()}
 
 
 def _touches(settlement: Settlement, offsets: set[tuple[int, int]]) -> bool:

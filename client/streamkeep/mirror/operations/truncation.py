@@ -13,6 +13,7 @@ from streamkeep.mirror.planning import is_compacted, is_tiered, settings_in
 from streamkeep.mirror.points import first_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding, Kind
+from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, CUT_TAIL, MirrorBranch, MirrorCut
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint
@@ -147,4 +148,5 @@ def _may_drop_tombstones(found: Divergence, kept: int) -> bool:
 
 def _promoted_at(topic: TopicInfo, partition: int) -> int | None:
     """Return the offset at which a partition was last made writable, after any gap."""
-    return next((each.offset for each in topic.mirror.promotions if each.partition == partition), None)
+    gap = skipped_offsets(topic.mirror, len(topic.partitions)).get(partition)
+    return None if gap is None else gap.stop

@@ -1,0 +1,86 @@
+"""A partition that is added after a failover reuses no offset of the lost cluster's partition."""
+
+import pytest
+
+from streamkeep import QueueConsumer
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.plans import DEFAULT_SKIP
+from streamkeep.mirror.operations.switchover import switchover
+from tests.sim.regions import in_two_regions, play
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+
+
+async def grown_while_the_link_was_down(regions, **options):
+    config, link = await mirrored(regions)
+    await regions.stop_link(link)
+    await regions.east.admin.add_partitions("t", 3)
+    await regions.east.write("t", [b"east"] * 3, partition=2)
+    await regions.operate(fail_over, config, **options)
+    await regions.west.admin.add_partitions("t", 3)
+    return config
+
+
+async def new_offset(region, partition=2):
+    await region.write("t", [b"new"], partition=partition)
+    return (await region.records("t"))[partition][-1].offset
+
+
+@in_two_regions
+async def test_its_records_follow_a_gap_that_queues_pass_and_a_failback_copies(regions):
+    config, east, west = await grown_while_the_link_was_down(regions), regions.east, regions.west
+    assert await new_offset(west) == DEFAULT_SKIP + 2
+    assert (await west.admin.list_offsets({("t", 2): "earliest"}))["t", 2].offset == 0
+    async with QueueConsumer(west.client, "t", queue="q") as queue:
+        while b"new" not in (jobs := await queue.take()).values:
+            await jobs.ack()
+        await jobs.ack()
+    report = await regions.operate(failback, config)
+    assert (report.saved_records, report.warnings) == (3, [])
+    await regions.run_link(config.reversed())
+    assert (await east.values("t"))[2] == [b"new"]
+
+
+@in_two_regions
+async def test_the_gap_of_a_second_failover_lies_above_the_first(regions):
+    config = await grown_while_the_link_was_down(regions)
+    await regions.operate(failback, config)
+    await regions.west.admin.add_partitions("t", 4)
+    lost = await new_offset(regions.west, 3)
+    await regions.operate(fail_over, config.reversed(), keep_all=True)
+    await regions.east.admin.add_partitions("t", 4)
+    assert await new_offset(regions.east, 3) >= lost + DEFAULT_SKIP
+
+
+@in_two_regions
+async def test_there_is_no_gap_after_a_failover_that_skips_nothing(regions):
+    await grown_while_the_link_was_down(regions, skip=0)
+    assert await new_offset(regions.west) == 0
+
+
+@in_two_regions
+async def test_there_is_no_gap_after_a_switchover(regions):
+    await regions.operate(switchover, (await mirrored(regions))[0])
+    await regions.west.admin.add_partitions("t", 3)
+    assert await new_offset(regions.west) == 0
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+def test_the_gap_survives_a_leader_that_dies_before_it_is_replicated(is_followed):
+    async def story(regions):
+        west, (config, link) = regions.west, await mirrored(regions)
+        await regions.stop_link(link)
+        await regions.operate(fail_over, config)
+        await west.admin.add_partitions("t", 3)
+        topic = await west.admin.describe_topic("t")
+        leader = west.cluster.brokers[topic.partitions[2].leader]
+        while not (found := leader.machine.component.partitions.find(topic.topic_id, 2)) or not found.leads:
+            await regions.sleep(0.0001)
+        await regions.sleep(0.1 * is_followed)
+        leader.kill()
+        first = await new_offset(west)
+        await west.cluster.start_broker(topic.partitions[2].leader)
+        while len((await west.admin.describe_topic("t")).partitions[2].isr) < 3:
+            await regions.sleep(0.5)
+        assert (first, await new_offset(west)) == (DEFAULT_SKIP + 2, DEFAULT_SKIP + 3)
+
+    play(story, brokers=3)
