@@ -1,19 +1,18 @@
 # Needs git, make and Python 3.11 or newer. `make help` lists the targets.
 PYTHON ?= python3
 VENV   := .venv
-BIN    := $(VENV)/bin
+BIN    := $(VENV)/$(if $(filter Windows_NT,$(OS)),Scripts,bin)
 STAMP  := $(VENV)/.synced
 # uv searches HOME for its own Pythons and fails if HOME is unreadable, so it is given an empty directory.
 UV     := UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none
 SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
-TOOLS  := $(VENV)/publish
 CODE   := common client coordinator broker cli tests scripts examples deploy
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	chart site dist clean
+	test-sdk clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -27,12 +26,8 @@ $(STAMP): pyproject.toml uv.lock
 	@$(BIN)/python -m compileall -q protos common client coordinator broker cli
 	@touch $@
 
-$(TOOLS)/.synced: $(STAMP)
-	@$(UV) UV_PROJECT_ENVIRONMENT=$(TOOLS) $(BIN)/uv sync --quiet --no-cache --frozen --python $(BIN)/python --only-group publish
-	@touch $@
-
 help: ## Show this list
-	@printf 'Targets:\n'; $(call list,Makefile)
+	@printf 'Targets:\n'; $(call list,Makefile scripts/release.mk)
 	@printf '\nmake bench ONLY=...\n'; $(call list,tests/bench/benchmarks.mk,bench-)
 	@printf '\nmake trial NAME=...\n'; $(call list,tests/trials.mk)
 
@@ -47,6 +42,9 @@ test: setup ## Run the tests, except the slow suites
 
 test-all: test ## Also run the slow suites: simulations and clusters of real processes
 	$(PYTEST) -m slow
+
+test-sdk: setup ## Run the SDK's tests that need no server, as on macOS and Windows
+	$(PYTEST) -m 'not process' $(addprefix tests/unit/sdk/,admin blocking client consumer producer records)
 
 check: setup ## Check formatting, lint, types, import rules and generated stubs
 	$(BIN)/ruff format --check $(CODE)
@@ -71,14 +69,6 @@ docs: setup ## Regenerate the reference pages
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
 	$(BIN)/python scripts/helm_chart.py
-
-site: $(TOOLS)/.synced ## Build the manual into site/; a broken link fails it
-	rm -rf site
-	$(TOOLS)/bin/sphinx-build --quiet --fail-on-warning --conf-dir scripts/site --doctree-dir site/.doctrees . site
-	rm -r site/.doctrees
-
-dist: $(TOOLS)/.synced ## Build and check the source distribution and the wheels in dist/
-	$(UV) $(BIN)/python scripts/dist.py $(TOOLS)/bin
 
 protos: setup ## Regenerate the protobuf stubs
 	$(BIN)/python scripts/protos.py
@@ -115,12 +105,8 @@ kafka-tools: setup ## Run Kafka's tools, kcat and frameworks against the Kafka p
 kubernetes: setup ## Test the manifests and the chart on Kubernetes (TRIALS, STRICT, KUBECONFIG)
 	@$(BIN)/python -m tests.kubernetes
 
-chart: ## Check the Helm chart and package it into dist/; needs helm
-	helm lint --strict deploy/helm/streamkeep
-	helm package --destination dist deploy/helm/streamkeep
-
 clean: ## Remove .venv/ and all caches
 	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-include tests/bench/benchmarks.mk tests/trials.mk
+include scripts/release.mk tests/bench/benchmarks.mk tests/trials.mk

@@ -96,7 +96,7 @@ newest-python: setup ## The tests of consumer loops on another Python; needs mic
 floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that are allowed
 	tests/acceptance/floors.sh
 
-installation: setup ## Install from a wheel and from a Git URL outside the checkout, and use both
+installation: dist ## Install from each wheel and from a Git URL outside the checkout, and use both
 	tests/acceptance/installation.sh
 
 benchmarks: setup ## Streamkeep's side of every benchmark at a tiny size; needs java, mvn, micromamba and ip

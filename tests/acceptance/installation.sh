@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs Streamkeep outside the checkout, from a wheel and from the Git URL of the last commit, and uses it.
+# Installs Streamkeep outside the checkout, from each wheel in dist/ and from the Git URL of the last commit, and uses it.
 # It downloads the dependencies, as a user's pip does.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -34,16 +34,18 @@ with Cluster(processes=True, registry=True) as cluster:
         assert next(iter(consumer)).value == b"hello"
 END
 
-check() { # NAME URL
+check() { # NAME URL CONVERTER
   "$uv" venv --quiet --python "$python" "$1"
   "$uv" pip install --quiet --python "$1/bin/python" "streamkeep[cli,server,registry-server] @ $2"
   "$1/bin/streamctl" version | grep -F "$version"
+  "$1/bin/streamctl" version | grep "kafka-converter *$3"
+  [ "$("$1/bin/python" -c 'import streamkeep; print(streamkeep.__version__)')" = "$version" ]
   "$1/bin/python" program.py
   # The hint for a missing extra names what was installed.
   { "$1/bin/streamctl" sql 'select 1' 2>&1 || true; } | tr -d ' \n' | grep -F "${2#*://}"
   echo "passed: installed from a $1"
 }
 
-"$uv" build --quiet --python "$python" --out-dir dist "$root" # The wheel is built from the source distribution.
-check wheel "file://$(echo "$work"/dist/*.whl)"
-check repository "git+file://$root"
+check pure-wheel "file://$(echo "$root"/dist/*-any.whl)" python
+check manylinux-wheel "file://$(echo "$root"/dist/*manylinux*.whl)" compiled
+check repository "git+file://$root" compiled

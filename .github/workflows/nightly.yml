@@ -1,0 +1,31 @@
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  trials:
+    name: make ${{ matrix.goal }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # The run's number gives each night seeds that no earlier night had.
+        goal:
+          - sim SEEDS=5000 FROM=${{ github.run_number }}0000
+          - trial NAME=mutants
+          - trial NAME=drills SEED=${{ github.run_number }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The drills upgrade from the previous release.
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make ${{ matrix.goal }}
