@@ -1,5 +1,5 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
-.PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
+.PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds benchmarks drills
@@ -12,7 +12,7 @@ soak: setup ## Produce and consume under faults, then check the history (MINUTES
 overload: setup ## Five times the sustainable rate, beside busy neighbors (RATE, DURATION, NEIGHBORS=none)
 	$(BIN)/python -m tests.acceptance.overload $(if $(RATE),--rate $(RATE)) $(if $(DURATION),--seconds $(DURATION)) $(if $(filter none,$(NEIGHBORS)),--alone)
 
-failover: setup ## How long writes pause when a server dies, hangs or leaves (ROUNDS, PEER=kafka)
+failover: setup ## How long writes pause when a server dies, hangs or leaves (ROUNDS, PEER=kafka or release)
 	$(BIN)/python -m tests.acceptance.quorum.failover $(ROUNDS)
 	PEER=$(PEER) $(BIN)/python -m tests.acceptance.replication.failover $(ROUNDS)
 	$(BIN)/python -m tests.bench.metadata_rate
@@ -22,6 +22,9 @@ SWEEPING := $(addprefix tests/simulated/storage/test_,journal.py log_change_cras
 crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS, SWEEPS)
 	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(PYTEST) --timeout 3600 tests/integration/crash tests/simulated/storage $(addprefix --ignore ,$(SWEEPING)) tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
 	SEEDS=$(or $(SWEEPS),10) $(PYTEST) --timeout 3600 $(SWEEPING)
+
+disks: setup ## Power cuts, I/O errors, late mounts and full disks on ext4 and XFS; needs root (FAULTS, SEED, PEER=release)
+	PEER=$(PEER) $(BIN)/python -m tests.acceptance.disks $(or $(FAULTS),50) $(or $(SEED),1)
 
 backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
 	tests/connectors/servers.sh
