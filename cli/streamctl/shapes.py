@@ -476,6 +476,7 @@ SHAPES: Mapping[str, Shape] = {
             "isr": _IDS,
             "copied_bytes": "number",
             "total_bytes": "number",
+            "rate_bytes": "number?",
         }
     ],
     "partition elect": [

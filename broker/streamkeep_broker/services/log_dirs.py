@@ -25,6 +25,8 @@ class LogDirsService:
         return DescribeLogDirsResponse(dirs=map(self._describe, self._logs.directories))
 
     def _describe(self, directory: LogDirectory) -> LogDir:
+        opened = [each for each in self._logs.open_directories if each.directory is directory]
+        is_known = opened and self._logs.boot_id
         return LogDir(
             directory_id=directory.id,
             path=str(directory.path),
@@ -33,12 +35,9 @@ class LogDirsService:
             total_bytes=directory.space.total,
             free_bytes=directory.space.free,
             replicas=[_replica(log) for log in self._logs if self._logs.directory_of(log) is directory],
-            orphaned_logs=sorted(
-                name
-                for each in self._logs.open_directories
-                if each.directory is directory
-                for name in each.orphaned
-            ),
+            orphaned_logs=sorted(name for each in opened for name in each.orphaned),
+            file_system=f"{self._logs.boot_id}/{opened[0].volume.file_system_id}" if is_known else "",
+            min_free_bytes=directory.min_free_bytes,
         )
 
 

@@ -89,11 +89,12 @@ def move_fields(progress: MoveProgress) -> dict[str, object]:
         "isr": list(move.isr),
         "copied_bytes": progress.copied_bytes,
         "total_bytes": progress.total_bytes,
+        "rate_bytes": move.rate_bytes or None,
     }
 
 
 def moves_table(moves: Sequence[MoveProgress]) -> Table:
-    columns = ("TOPIC", "PARTITION", "LEADER", "TARGET", "ADDING", "REMOVING", "ISR", "COPIED")
+    columns = ("TOPIC", "PARTITION", "LEADER", "TARGET", "ADDING", "REMOVING", "ISR", "COPIED", "RATE")
     rows = [
         (
             each.move.topic_partition.topic,
@@ -104,6 +105,7 @@ def moves_table(moves: Sequence[MoveProgress]) -> Table:
             each.move.removing,
             each.move.isr,
             None if each.percent is None else f"{each.percent} % of {size_text(each.total_bytes)}",
+            f"{size_text(each.move.rate_bytes)}/s" if each.move.rate_bytes else None,
         )
         for each in moves
     ]

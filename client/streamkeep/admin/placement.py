@@ -27,6 +27,7 @@ class Reassignment:
     """A reassignment in progress. It completes when all `target` replicas are in sync (`isr`).
 
     The brokers in `adding` are copying the partition, and those in `removing` drop it on completion.
+    `rate_bytes` limits each copy, and is 0 if the move has no limit of its own.
     """
 
     topic_partition: TopicPartition
@@ -35,6 +36,7 @@ class Reassignment:
     adding: tuple[int, ...]
     removing: tuple[int, ...]
     isr: tuple[int, ...]
+    rate_bytes: int = 0
 
 
 async def in_partition_portions(
@@ -65,4 +67,5 @@ def reassignments_of(topic: TopicInfo) -> Iterator[Reassignment]:
                 adding=tuple(partition.adding_replicas),
                 removing=removing,
                 isr=tuple(partition.isr),
+                rate_bytes=partition.move_rate_bytes,
             )

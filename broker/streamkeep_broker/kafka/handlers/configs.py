@@ -55,7 +55,7 @@ from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.access.rules import select
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPIC
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import InvalidSettingError, StreamkeepError
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
@@ -224,6 +224,8 @@ class ConfigHandlers(Handlers):
             return await self._store(
                 broker_id, [*resource.configs, *resets], call, validate_only=validate_only
             )
+        except InvalidSettingError as invalid:  # Kafka keeps INVALID_CONFIG for topics.
+            return Failure(ErrorCode.INVALID_REQUEST, invalid.message)
         except StreamkeepError as failed:
             return Failure.of_cluster(failed)
 

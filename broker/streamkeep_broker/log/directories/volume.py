@@ -67,6 +67,10 @@ class Volume:
         return max(timer.delay_s for timer in self._timers)
 
     @property
+    def file_system_id(self) -> int:
+        return self._file_system.id
+
+    @property
     def is_full(self) -> bool:
         return any(directory.is_full for directory in self.directories)
 
