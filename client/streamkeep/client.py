@@ -59,10 +59,10 @@ class Client:
     ) -> None:
         keep_freed_memory()
         self.clock = clock or _real_clock()
-        self.rng = rng or random.Random()  # noqa: S311 - for jitter and partitions, not for secrets
+        self.rng = rng or random.SystemRandom()  # It has no state, so forked processes draw different ids.
         self.request_timeout_s = request_timeout_ms / 1_000
         addresses = parse_bootstrap(bootstrap)
-        self.loop = OwnLoop("client")
+        self.loop = OwnLoop("client", _check_grpc if _uses_grpc(addresses, network) else None)
         network = _network_of(addresses, network, ClientSecurity(tls, credentials), client_id)
         self.connections = Connections(network, self.loop)
         self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng)
@@ -141,13 +141,24 @@ def _real_clock() -> Clock:
     return RealClock()
 
 
+def _uses_grpc(addresses: Sequence[str], given: Network | None) -> bool:
+    return given is None and not any(map(is_in_process, addresses))
+
+
+def _check_grpc() -> None:
+    """Refuse a process in which gRPC cannot work, before a background task would be the one to find out."""
+    from streamkeep_common.seams.real.network import GrpcNetwork
+
+    GrpcNetwork.check_usable()
+
+
 def _network_of(
     addresses: Sequence[str], given: Network | None, security: ClientSecurity, client_id: str
 ) -> Network:
     """Return the network to connect through: `given` if it is set, the in-memory network if the addresses
     belong to an in-process test cluster, and otherwise the real network.
     """
-    if given is None and not any(map(is_in_process, addresses)):
+    if _uses_grpc(addresses, given):
         from streamkeep_common.security.networks import client_network
 
         return client_network(security.tls, security.credentials, client_id)

@@ -7,6 +7,7 @@ others.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from enum import Enum, auto
 
 from streamkeep_common.errors import ClosedError
@@ -26,9 +27,11 @@ class OwnLoop:
     use on another loop.
 
     Futures and connections of one loop do not work on another. `owner` names the object in the error message.
+    `check_first_use` may refuse the first use too.
     """
 
-    def __init__(self, owner: str) -> None:
+    def __init__(self, owner: str, check_first_use: Callable[[], None] | None = None) -> None:
+        self._check_first_use = check_first_use
         self.owner = owner
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -36,11 +39,14 @@ class OwnLoop:
         """Raise RuntimeError if the running event loop is not the one on which `check` was first called."""
         running = asyncio.get_running_loop()
         if self._loop is None:
+            if self._check_first_use is not None:
+                self._check_first_use()
             self._loop = running
         elif self._loop is not running:
             raise RuntimeError(
-                f"this {self.owner} belongs to another event loop, which may have ended: each asyncio.run() "
-                f"needs its own {self.owner}, or use streamkeep.blocking"
+                f"this {self.owner} belongs to another event loop, which may have ended or be in the process "
+                f"from which this one was forked: each asyncio.run() needs its own {self.owner}, or use "
+                "streamkeep.blocking"
             )
 
 

@@ -43,6 +43,20 @@ def at_fork(**hooks: Callable[[], object]) -> None:
         os.register_at_fork(**hooks)
 
 
+def require_real_threads() -> None:
+    """Raise RuntimeError if threads are greenlets, in which gRPC's poller would freeze the whole process."""
+    for library, module, test, argument in (
+        ("gevent", "gevent.monkey", "is_module_patched", "threading"),
+        ("eventlet", "eventlet.patcher", "is_monkey_patched", "thread"),
+    ):
+        is_patched = getattr(sys.modules.get(module), test, None)
+        if is_patched is not None and is_patched(argument):
+            raise RuntimeError(
+                f"Streamkeep needs real threads, but {library} has patched them in this process; use a "
+                "threaded or an asyncio worker instead, such as `gunicorn -k gthread`"
+            )
+
+
 def flush_file(descriptor: int) -> None:
     """Make a file durable. On macOS, fsync alone leaves the data in the drive's cache."""
     if IS_UNIX and hasattr(fcntl, "F_FULLFSYNC"):

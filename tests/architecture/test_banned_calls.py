@@ -10,7 +10,7 @@ from tests.support.source import Module, called_names, dotted, imported_names, m
 BANNED = {
     r"time\.(time|time_ns|monotonic|monotonic_ns|perf_counter|sleep)": "take a Clock in the constructor",
     r"datetime\.(datetime\.)?(now|utcnow|today)": "take a Clock in the constructor",
-    r"random\.(?!Random$)\w+": "take a random.Random in the constructor",
+    r"random\.(?!(System)?Random$)\w+": "take a random.Random in the constructor",
     r"(secrets|uuid)\.\w+": "draw from the random.Random in the constructor",
     r"os\.urandom": "draw from the random.Random in the constructor",
     r"(io\.|os\.)?open": "use the Disk",

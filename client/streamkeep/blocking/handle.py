@@ -58,7 +58,9 @@ class OwnedResource:
         """Close the asyncio object in the background and warn, if its blocking wrapper was garbage-collected
         without a call to `close`.
         """
-        if self._is_taken and not self._is_over:
+        if not PORTAL.has_started:  # Nothing is open, and starting a thread at interpreter exit would hang.
+            PORTAL.unregister(self)
+        elif self._is_taken and not self._is_over:
             PORTAL.post(self._begin_to_close)
             self.warn_unclosed()
 

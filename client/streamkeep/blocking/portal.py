@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from streamkeep.blocking.loop_call import call_on
 from streamkeep_common import client_log
-from streamkeep_common.platforms import at_fork
+from streamkeep_common.platforms import at_fork, require_real_threads
 from streamkeep_common.tasks import start_task
 
 T = TypeVar("T")
@@ -34,7 +34,8 @@ code, and is abandoned.
 
 _FORKED = (
     "this process was forked after streamkeep.blocking had been used in its parent, and neither its thread "
-    "nor gRPC survives a fork; start the process with the 'spawn' method, or use the SDK in the child alone"
+    "nor gRPC survives a fork, even if all clients are closed; start the process with the 'spawn' method, or "
+    "let the parent only construct clients"
 )
 _ENDED = "the interpreter is shutting down: streamkeep.blocking can no longer be used"
 _ITSELF = "streamkeep.blocking was called from its own thread, where it would wait for itself"
@@ -72,6 +73,10 @@ class Portal:
         self._starting = threading.Lock()
         self._resources: dict[LoopResource, None] = {}
         self._guards: dict[int, weakref.ref[threading.Condition]] = {}
+
+    @property
+    def has_started(self) -> bool:
+        return self._loop is not None
 
     def call(self, work: Callable[[], Coroutine[Any, Any, T]], *, timeout_ms: int | None = None) -> T:
         """Run a coroutine function on the background event loop, wait for it and return its result. If the
@@ -118,6 +123,7 @@ class Portal:
         """Register a resource to be closed at interpreter exit. Registering it again has no effect."""
         if self.lost:
             raise RuntimeError(self.lost)
+        require_real_threads()
         self._resources[resource] = None
 
     def unregister(self, resource: LoopResource) -> None:
@@ -132,6 +138,7 @@ class Portal:
         return self._loop or self._start()
 
     def _start(self) -> asyncio.AbstractEventLoop:
+        require_real_threads()
         with self._starting:
             if self._loop is None:
                 loop = asyncio.new_event_loop()

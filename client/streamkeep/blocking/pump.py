@@ -13,6 +13,7 @@ from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.consumer.member import Member
 from streamkeep.producer.producer import Producer
+from streamkeep.producer.started import note_closed, note_started
 from streamkeep.producer.transactions.offsets import TransactionJobs
 from streamkeep.producer.transactions.state import INTERRUPTED_ABORT_TIMEOUT_S, Phase, TransactionState
 from streamkeep_common.client_log import get_logger
@@ -65,12 +66,13 @@ class Pump:
         await self.producer.start()
         if self._working is None:
             self._working = start_task(self._work(), name="streamkeep-pump")
+            note_started(self)
 
-    async def flush(self, behind: StagedRecords) -> None:
+    async def flush(self, behind: StagedRecords | None = None) -> None:
         """Flush all records that were queued before `behind`, which is a marker in the queue of unsent
-        records.
+        records. By default, flush all.
         """
-        await behind.wait_until_taken()
+        await (self.staging.mark() if behind is None else behind).wait_until_taken()
         await self.producer.flush()
 
     async def begin_transaction(self, consumer: Member | TransactionJobs | None) -> TransactionState:
@@ -133,6 +135,7 @@ class Pump:
         loop = asyncio.get_running_loop()
         timeout_s = None if timeout_ms is None else timeout_ms / 1_000
         deadline_s = None if timeout_s is None else loop.time() + timeout_s
+        note_closed(self)
         self.staging.close(_CLOSED)
         self.staging.wanted.set()
         try:

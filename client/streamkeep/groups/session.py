@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from typing import Protocol
 
 from streamkeep.client import Client
@@ -126,7 +127,6 @@ class MemberSession:
     def __init__(
         self, client: Client, request: JoinGroup, program: Program, *, extension: Extension | None = None
     ) -> None:
-        self.membership = Membership(client.rng.randbytes(16).hex())
         self._client = client
         self._request = request
         self._program = program
@@ -149,6 +149,11 @@ class MemberSession:
     def is_running(self) -> bool:
         """Whether the session is a member of the group or is trying to join it."""
         return self._running is not None and not self._running.done()
+
+    @cached_property
+    def membership(self) -> Membership:
+        """The id is drawn on first use, because processes may have been forked since the construction."""
+        return Membership(self._client.rng.randbytes(16).hex())
 
     def start(self) -> None:
         """Join the group as a new member."""

@@ -19,6 +19,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, Unpack, overload
+from weakref import WeakSet
 
 from streamkeep.client import Client, client_for
 from streamkeep.connections import OwnLoop
@@ -50,6 +51,7 @@ from streamkeep.producer.options import (
 )
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
 from streamkeep.producer.sender import Sender
+from streamkeep.producer.started import note_closed, note_started
 from streamkeep.producer.transactions.offsets import NamedConsumers, TransactionJobs, input_of
 from streamkeep.producer.transactions.sender import TransactionalSender
 from streamkeep.producer.transactions.session import TransactionSession
@@ -67,6 +69,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.limits import MIB
 from streamkeep_common.partitioning import Partitioner
+from streamkeep_common.platforms import at_fork
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -83,6 +86,17 @@ T = TypeVar("T")
 
 _STALE = -2
 """A sentinel for the cached current time, meaning that the clock must be read again."""
+
+_started: WeakSet[Producer[Any, Any]] = WeakSet()
+
+
+def _forget_times() -> None:
+    """Make the next `send` of each producer read the clock, and so check its event loop."""
+    for producer in _started:
+        producer._forget_time()
+
+
+at_fork(after_in_child=_forget_times)
 
 
 class Producer(Generic[K, V]):
@@ -272,10 +286,12 @@ class Producer(Generic[K, V]):
         """
         if self._closed:
             raise ClosedError("the producer is closed")
+        self._client.loop.check()
+        self._loop.check()
         if self._sender is None:
-            self._client.loop.check()
-            self._loop.check()
             self._sender = self._make_sender()
+            _started.add(self)
+            note_started(self._sender)
             if not self._options.transactional_id:
                 self._accept_records()
         if self._session is not None:
@@ -333,6 +349,7 @@ class Producer(Generic[K, V]):
     async def _release_resources(self) -> None:
         try:
             if self._sender is not None:
+                note_closed(self._sender)
                 await self._sender.close()
         finally:
             if self._owns_client:
@@ -883,6 +900,7 @@ class Producer(Generic[K, V]):
     def _read_clock(self) -> int:
         """Return the default record timestamp. The clock is read once per event loop iteration."""
         if self._now_ms == _STALE:
+            self._loop.check()  # Every first record of an iteration gets here, also on the fast path.
             self._now_ms = self._clock.now_ms()
             asyncio.get_running_loop().call_soon(self._forget_time)
         return self._now_ms

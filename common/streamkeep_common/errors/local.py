@@ -25,6 +25,12 @@ class ClosedError(StreamkeepError):
     advice = "Create a new client; a closed one cannot be reused."
 
 
+class StoppedError(StreamkeepError):
+    """A run that was to process all its input was stopped before it had done so."""
+
+    advice = "What was finished is stored. Start the program again to process the rest."
+
+
 class NotACoordinatorError(UnsupportedFeatureError):
     """The server at this address does not offer the coordinator services. Usually it is a broker."""
 

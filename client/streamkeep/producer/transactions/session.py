@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -46,12 +47,16 @@ class TransactionSession:
         self.fenced: ProducerFencedError | None = None
         self._client = client
         self._options = options
-        self._incarnation_id = client.rng.randbytes(ID_BYTES)
         self._host = transaction_host(client, options.transactional_id)
         self._group_hosts: dict[str, Host] = {}
         self._tied_members: dict[str, str] = {}
         self._ticket: TransactionTicket | None = None
         self._is_ticket_used = False
+
+    @cached_property
+    def _incarnation_id(self) -> bytes:
+        """The id is drawn on first use, because processes may have been forked since the construction."""
+        return self._client.rng.randbytes(ID_BYTES)
 
     async def initialize(self) -> TransactionTicket:
         """Register the transactional id with its coordinator, which fences any previous producer, and return

@@ -14,6 +14,7 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 # SIGSEGV (grpc pull request 41455). Without them a child runs, and is rejected below only if it uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+from streamkeep_common.platforms import require_real_threads
 from streamkeep_common.seams.network import ByteHandler, Channel, Listener, Service
 from streamkeep_common.seams.real.grpc_poller import choose_poller, hide_poller_errors
 from streamkeep_common.seams.tcp.byte_streams import listen_for_bytes
@@ -28,8 +29,8 @@ from streamkeep_common.seams.real.network_client import GrpcChannel  # noqa: E40
 class GrpcNetwork:
     """A `seams.Network` on gRPC.
 
-    Only the process that created it may use it, and that process must not be a fork of one that had already
-    used gRPC. gRPC's C core does not work after a fork, even for objects that are created afterwards.
+    It cannot be used in a fork of a process that had already used gRPC. gRPC's C core does not work after
+    that, even for objects that are created afterwards.
     """
 
     _user_id: ClassVar[int | None] = None
@@ -38,12 +39,10 @@ class GrpcNetwork:
     def __init__(self, tls: TlsContexts | None = None) -> None:
         """Create the network. If `tls` is given, every channel that it dials uses TLS."""
         self._tls = tls
-        self._process_id = os.getpid()
         self._check_process()
 
     def dial(self, address: str) -> Channel:
-        self._check_process()
-        GrpcNetwork._user_id = self._process_id
+        self._begin_use()
         hide_poller_errors()
         return GrpcChannel(address, self._check_process, self._tls)
 
@@ -52,17 +51,27 @@ class GrpcNetwork:
     ) -> Listener:
         from streamkeep_common.seams.real.network_server import listen
 
-        self._check_process()
-        GrpcNetwork._user_id = self._process_id
+        self._begin_use()
         return await listen(address, services, tls)
 
     async def serve_bytes(self, address: str, handler: ByteHandler, tls: ServerTls | None = None) -> Listener:
         return await listen_for_bytes(address, handler, tls)
 
-    def _check_process(self) -> None:
-        if os.getpid() != self._process_id or self._user_id not in (None, self._process_id):
+    @classmethod
+    def check_usable(cls) -> None:
+        """Raise RuntimeError if gRPC cannot work in this process."""
+        cls._check_process()
+        require_real_threads()
+
+    def _begin_use(self) -> None:
+        self.check_usable()
+        GrpcNetwork._user_id = os.getpid()
+
+    @classmethod
+    def _check_process(cls) -> None:
+        if cls._user_id not in (None, os.getpid()):
             raise RuntimeError(
-                "this process was forked after its parent had created or used a Streamkeep client, and "
-                "gRPC does not survive a fork; start it with the 'spawn' method, or use Streamkeep only in "
-                "the child process"
+                "this process was forked after its parent had used a Streamkeep client, and gRPC does not "
+                "survive a fork, even if that client is closed; start it with the 'spawn' method, or let the "
+                "parent only construct clients"
             )

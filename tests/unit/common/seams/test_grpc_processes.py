@@ -59,21 +59,22 @@ async def test_a_client_that_is_killed_cancels_its_handler_and_does_not_look_hal
 
 
 @pytest.mark.process
-def test_a_forked_child_is_told_that_its_client_is_useless() -> None:
+def test_a_network_that_was_only_constructed_works_after_a_fork() -> None:
     program = """
-import os
+import asyncio, os
 from streamkeep_common.seams.real.network import GrpcNetwork
 network = GrpcNetwork()
+
+async def use() -> None:
+    await (await network.serve("127.0.0.1:0", [])).stop(0)
+
 child = os.fork()
 if child == 0:
-    try:
-        network.dial("127.0.0.1:1")
-    except RuntimeError as error:
-        print(error, flush=True)
-    os._exit(0)
-os.waitpid(child, 0)
+    asyncio.run(use())
+    os._exit(7)
+print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
-    assert "forked" in output_of(program)
+    assert output_of(program).split() == ["7"]
 
 
 @pytest.mark.process
@@ -120,7 +121,7 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
     assert output_of(program).split() == ["7"]
 
 
-async def test_everything_made_before_a_fork_is_refused_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_everything_used_before_a_fork_is_refused_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
     network = GrpcNetwork()
     channel = network.dial("127.0.0.1:1")
     with another_process(monkeypatch):
