@@ -10,6 +10,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from types import FrameType
 from typing import Any
 
 from streamkeep_common.platforms import at_fork
@@ -51,6 +52,42 @@ def handling_signals(
         yield restore
     finally:
         restore()
+
+
+class _Counter:
+    """A signal handler that counts its calls, and passes them on to the handler that it has replaced."""
+
+    def __init__(self, handler: Callable[[int, FrameType | None], object]) -> None:
+        self.handler = handler
+        self.calls = self.watchers = 0
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        self.calls += 1
+        self.handler(number, frame)
+
+
+@contextmanager
+def watching_stop_signals() -> Iterator[Callable[[], bool]]:
+    """Yield a function that says whether SIGTERM or SIGINT has been handled since the block began.
+
+    The handlers may be the program's own, and keep their effect. Only the main thread can watch signals.
+    """
+    counters: dict[int, _Counter] = {}
+    if threading.current_thread() is threading.main_thread():
+        for number in (signal.SIGINT, signal.SIGTERM):
+            if callable(handler := signal.getsignal(number)) and handler not in _DEFAULTS:
+                counters[number] = handler if isinstance(handler, _Counter) else _Counter(handler)
+                counters[number].watchers += 1  # The blocks of concurrent tasks can end in any order.
+                signal.signal(number, counters[number])
+    before = sum(each.calls for each in counters.values())
+    try:
+        yield lambda: sum(each.calls for each in counters.values()) > before
+    finally:
+        for each, counter in counters.items():
+            counter.watchers -= 1
+            current: object = signal.getsignal(each)
+            if not counter.watchers and current is counter:
+                signal.signal(each, counter.handler)
 
 
 def _restore(number: int) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import multiprocessing
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -188,7 +189,7 @@ def test_a_handler_that_ends_its_workers_process_loses_only_its_own_job(stage, k
     stage.send([each.encode() for each in (*endings, "return")])
     command = [sys.executable, "-c", DYING_WORKER, stage.cluster.bootstrap, stage.name, kind]
     codes = [subprocess.run(command, cwd=ROOT, timeout=TIMEOUT_S, check=False).returncode for _ in range(4)]
-    assert codes == [3, -15, -9, 0]
+    assert codes == [3, -signal.SIGUSR1, -9, 0]
     assert stage.letters() == dict.fromkeys(endings, "LeaseLostError")
 
 

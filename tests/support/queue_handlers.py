@@ -51,7 +51,7 @@ def _end_process(way):
         case "hard exit":
             os._exit(3)
         case "signal":
-            os.kill(os.getpid(), signal.SIGTERM)
+            os.kill(os.getpid(), signal.SIGUSR1)
         case "killed for memory":
             os.kill(os.getpid(), signal.SIGKILL)
         case "out of memory":

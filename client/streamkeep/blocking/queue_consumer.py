@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import random
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from types import TracebackType
 from typing import Generic, Literal, Self
@@ -14,13 +14,14 @@ from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
 from streamkeep.blocking.portal import PORTAL
 from streamkeep.queues.consumer import QueueConsumer as AsyncioQueueConsumer
+from streamkeep.queues.hooks import Around, Initializer
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import BaseJob, BaseJobs, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import RunOptions
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.stop_signals import handling_stop_signals
+from streamkeep.stop_signals import handling_stop_signals, watching_stop_signals
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
@@ -37,11 +38,11 @@ class Job(BaseJob[K, V]):
         """Mark the job as done, and wait until that is stored."""
         self._settle("acknowledged")
 
-    def retry(self, *, after_ms: int | None = None) -> None:
+    def retry(self, *, after_ms: float | None = None) -> None:
         """Count a failure, and deliver the job again after `after_ms` or the consumer's backoff."""
         self._settle(Retry(after_ms=after_ms))
 
-    def postpone(self, *, after_ms: int) -> None:
+    def postpone(self, *, after_ms: float) -> None:
         """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
         self._settle(Postpone(after_ms=after_ms))
 
@@ -64,11 +65,11 @@ class Jobs(BaseJobs[Job[K, V]]):
         """Acknowledge every job that has no outcome yet; see `Job.ack`."""
         PORTAL.call(partial(self._settle_rest, "acknowledged"))
 
-    def retry(self, *, after_ms: int | None = None) -> None:
+    def retry(self, *, after_ms: float | None = None) -> None:
         """Retry every job that has no outcome yet; see `Job.retry`."""
         PORTAL.call(partial(self._settle_rest, Retry(after_ms=after_ms)))
 
-    def postpone(self, *, after_ms: int) -> None:
+    def postpone(self, *, after_ms: float) -> None:
         """Postpone every job that has no outcome yet; see `Job.postpone`."""
         PORTAL.call(partial(self._settle_rest, Postpone(after_ms=after_ms)))
 
@@ -145,12 +146,15 @@ class QueueConsumer(Handle, Generic[K, V]):
         processes: int | None = None,
         max_jobs_per_process: int | None = None,
         until: Literal["empty"] | None = None,
+        initializer: Initializer | None = None,
+        around: Around[Job[K, V]] | None = None,
     ) -> None:
         """Call `handler` for each job, in `concurrency` threads, until `stop` is called.
 
         A job is acknowledged when its handler returns, and retried with backoff if it raises. In the main
         thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. A second
-        signal has its usual effect.
+        signal has its usual effect. A run with `until="empty"` that a signal cuts short raises
+        StoppedError.
 
         A running thread cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
         worker's lease on the job ends, if the handler exceeds `max_processing_ms`, or if it is still running
@@ -160,10 +164,10 @@ class QueueConsumer(Handle, Generic[K, V]):
         """
         if processes is None and inspect.iscoroutinefunction(handler):
             raise TypeError("a coroutine function needs streamkeep.QueueConsumer, not the blocking one")
-        with _stopping_on_signals(self.stop):
-            self._call(
-                self._on_loop._run, handler, RunOptions(concurrency, processes, max_jobs_per_process, until)
-            )
+        options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
+        watching = watching_stop_signals() if until else nullcontext(bool)
+        with _stopping_on_signals(self.stop), watching as was_signalled:
+            self._call(self._on_loop._run, handler, options, was_signalled)
 
     def take(self, max_jobs: int = 500, *, timeout_ms: int | None = None) -> Jobs[K, V]:
         """Wait for at least one job, and return up to `max_jobs`. The result is empty if no job arrives

@@ -15,17 +15,19 @@ from streamkeep.admin.queues import is_empty
 from streamkeep.client import Client, client_for
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.queues.handlers import HandlerPool, check_handler
+from streamkeep.queues.hooks import Around, Initializer
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import Job, Jobs
 from streamkeep.queues.member import QueueMember
 from streamkeep.queues.metrics import QueueMetrics
-from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions, check_number
+from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions, check_number, whole_ms
 from streamkeep.queues.threads import Handler
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
+from streamkeep.stop_signals import watching_stop_signals
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import ClosedError, StreamkeepError
-from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, MAX_DELAY_MS, queue_definition
+from streamkeep_common.errors import ClosedError, StoppedError, StreamkeepError
+from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, queue_definition
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 from streamkeep_common.tasks import start_task
@@ -107,6 +109,7 @@ class QueueConsumer(Generic[K, V]):
         self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
+        self._has_run = False
 
     async def __aenter__(self) -> Self:
         try:
@@ -131,6 +134,7 @@ class QueueConsumer(Generic[K, V]):
         async with self._starting:
             if self._closing is not None:
                 raise ClosedError("the queue consumer is closed")
+            self._client.loop.check()
             if not self._is_started:
                 await self._member.join()
                 self._is_started = True
@@ -143,6 +147,8 @@ class QueueConsumer(Generic[K, V]):
         processes: int | None = None,
         max_jobs_per_process: int | None = None,
         until: Literal["empty"] | None = None,
+        initializer: Initializer | None = None,
+        around: Around[Job[K, V]] | None = None,
     ) -> None:
         """Call `handler` for each job, for up to `concurrency` jobs at once, until `stop` is called.
 
@@ -156,27 +162,48 @@ class QueueConsumer(Generic[K, V]):
                         TypeError if the children cannot import the handler or the serializers.
         max_jobs_per_process
                         replace a child after this many jobs, for handlers that leak memory.
-        until           with "empty", return once no job of the queue is unread, running or waiting.
+        until           with "empty", return once no job of the queue is unread, running or waiting. Raises
+                        StoppedError if SIGTERM or Ctrl-C has led to `stop` before that.
+        initializer     a function without arguments that prepares each child process, before it imports the
+                        handler, or else each thread. For a coroutine function it is called once, on the event
+                        loop. There and in a child it may be async. If it fails, so does this call.
+        around          a function that returns a context manager for a job. It is entered where the handler
+                        runs, and acts like a `with` statement around its call, so its exceptions fail the
+                        job. For a coroutine function it may be an async one.
 
         The call continues through broker failures, but raises an error if the topic is deleted or access is
         revoked. If the worker can do no more work, as when all its threads are stuck or the handler's pool
-        is broken, it closes the consumer and raises the reason.
+        is broken, it closes the consumer and raises the reason. A consumer that has been stopped cannot run
+        again, and raises StoppedError.
         """
-        await self._run(handler, RunOptions(concurrency, processes, max_jobs_per_process, until))
+        options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
+        with watching_stop_signals() if until else nullcontext(bool) as was_signalled:
+            await self._run(handler, options, was_signalled)
 
-    async def _run(self, handler: Handler, options: RunOptions) -> None:
+    async def _run(self, handler: Handler, options: RunOptions, was_signalled: Callable[[], bool]) -> None:
         check_handler(handler)
         self._check_not_running()
+        member = self._member
         async with self._running:
+            was_stopped = member.stopped.is_set()
             await self.start()
+            # The first run of a service may follow a signal that came while it was starting.
+            if was_stopped and (self._has_run or options.until):
+                member.raise_failure()
+                raise StoppedError(
+                    f"this consumer of queue '{member.queue}' has been stopped", advice="Create a new one."
+                )
+            self._has_run = True
             async with self._children(handler, options) as children:
-                pool = HandlerPool(self._member, handler, children, self._interceptors)
+                pool = HandlerPool(member, handler, children, self._interceptors, options)
                 await pool.run(self._is_empty if options.until else None)
         if pool.failure is not None:
             await self.close()
             raise pool.failure
-        await self._member.flush(FLUSH_S)
-        self._member.raise_failure()
+        await member.flush(FLUSH_S)
+        member.raise_failure()
+        if options.until and not pool.is_finished and was_signalled():
+            raise StoppedError(f"a signal stopped the worker before queue '{member.queue}' was empty")
 
     def _children(
         self, handler: Handler, options: RunOptions
@@ -185,8 +212,8 @@ class QueueConsumer(Generic[K, V]):
             return nullcontext([None] * options.concurrency)
         from streamkeep.queues.processes import child, parent
 
-        program = child.Program(handler, *self._serializers)
-        return parent.children(self._member, program, options.processes, options.max_jobs_per_process)
+        program = child.Program(handler, options.around, *self._serializers)
+        return parent.children(self._member, program, options)
 
     async def _is_empty(self) -> bool:
         try:
@@ -218,7 +245,7 @@ class QueueConsumer(Generic[K, V]):
     async def _take(self, max_jobs: int, timeout_ms: int | None) -> list[Any]:
         check_number("max_jobs", max_jobs, 1, MAX_CONCURRENCY)
         if timeout_ms is not None:
-            check_number("timeout_ms", timeout_ms, 0, MAX_DELAY_MS)
+            timeout_ms = whole_ms("timeout_ms", timeout_ms)
         self._check_not_running()
         await self.start()
         return await self._member.take(max_jobs, None if timeout_ms is None else timeout_ms / 1_000)

@@ -17,12 +17,14 @@ from typing import TYPE_CHECKING, Any
 
 from streamkeep.queues.contexts import in_context
 from streamkeep.queues.demand import YIELD_S
+from streamkeep.queues.hooks import initialize, initialize_on_loop, surrounded, warn_of_shared_state
 from streamkeep.queues.interceptors import JobInterceptor, intercepted
 from streamkeep.queues.jobs import AnyJob, Postpone, Reject, Retry, state_of
 from streamkeep.queues.member import QueueMember
+from streamkeep.queues.options import RunOptions
 from streamkeep.queues.results import UnusableResult, complete, deciding_error, is_shut_down_pool
 from streamkeep.queues.threads import Handler, HandlerThread
-from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_common.tasks import cancel_and_wait, run_together, start_task
 
 if TYPE_CHECKING:
     from streamkeep.queues.processes.parent import Child
@@ -47,6 +49,8 @@ class _Slot:
     def __init__(self, child: Child | None) -> None:
         self.child = child
         self.thread = HandlerThread()
+        self.context = contextvars.copy_context()
+        """The context variables of which each job gets a copy."""
         self.job: AnyJob | None = None
         """The job whose handler the task is waiting for."""
         self.abandoned: AnyJob | None = None
@@ -71,17 +75,20 @@ class HandlerPool:
         handler: Handler,
         children: Sequence[Child | None],
         interceptors: Sequence[JobInterceptor],
+        options: RunOptions,
     ) -> None:
+        self.is_finished = False
+        """Whether the run has ended because the queue is empty."""
         self.failure: BaseException | None = None
         """Why the pool cannot work any more."""
         self._member = member
-        self._handler: Callable[[Any], Any] = handler
+        self._handler: Callable[[Any], Any] = surrounded(handler, options.around)
+        self._options = options
         self._interceptors = interceptors
-        self._is_async = inspect.iscoroutinefunction(handler)
+        self._is_async = inspect.iscoroutinefunction(self._handler)
         self._is_direct = self._is_async and not (
             children[0] or interceptors or member.options.max_processing_ms
         )
-        self._context = contextvars.copy_context()
         self._tasks: dict[asyncio.Task[None], _Slot] = {}
         self._slots = [_Slot(each) for each in children]
         self._is_cancelling = False
@@ -94,13 +101,18 @@ class HandlerPool:
         With `is_empty`, also return once the worker is idle and that function confirms it for the queue.
         """
         member = self._member
-        member.on_jobs_lost = self._cancel_lost
-        member.gathers_outcomes = self._slots[0].child is not None
-        member.ask_for(len(self._slots), prefetches=True)
-        for slot in self._slots:
-            self._start(slot)
-        waits = [start_task(member.stopped.wait()), start_task(self._watch(is_empty))]
+        waits: list[asyncio.Task[Any]] = []
         try:
+            if self._slots[0].child is None:
+                await self._initialize()
+            if member.stopped.is_set():
+                return
+            member.on_jobs_lost = self._cancel_lost
+            member.gathers_outcomes = self._slots[0].child is not None
+            member.ask_for(len(self._slots), prefetches=True)
+            for slot in self._slots:
+                self._start(slot)
+            waits += [start_task(member.stopped.wait()), start_task(self._watch(is_empty))]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             overdue_s = member.client.clock.monotonic() - CANCEL_TIMEOUT_S
             busy = [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
@@ -111,6 +123,21 @@ class HandlerPool:
                 each.cancel()
             await self._cancel_all()
             await cancel_and_wait(*waits)
+
+    async def _initialize(self) -> None:
+        """Call the initializer in each handler's thread, or once on the event loop for coroutines."""
+
+        async def prepare(initializer: Callable[[], object], slots: Sequence[_Slot]) -> None:
+            in_thread = partial(slots[0].thread.run, partial(initialize, initializer))
+            context = await (initialize_on_loop(initializer) if self._is_async else in_thread())
+            for slot in slots:
+                slot.context = context
+
+        if (initializer := self._options.initializer) is not None:
+            groups = [self._slots] if self._is_async else [[each] for each in self._slots]
+            await self._member.unless_stopped(run_together(*(prepare(initializer, each) for each in groups)))
+        if self._options.around is None:
+            warn_of_shared_state(self._slots[0].context)
 
     def _start(self, slot: _Slot) -> None:
         task = start_task(self._work(slot), name=f"streamkeep-queue-{self._member.queue}")
@@ -175,6 +202,7 @@ class HandlerPool:
                 self._give_up(refusals[0])
             try:
                 if is_empty is not None and self._is_idle and await is_empty() and self._is_idle:
+                    self.is_finished = True
                     return
             except Exception as error:
                 self._give_up(error)
@@ -214,7 +242,7 @@ class HandlerPool:
                 await asyncio.sleep(0)
                 self._yielded_s = now_s = monotonic()
             if child is not None and not (child.is_ready or member.stopped.is_set()):
-                await child.replace()
+                await child.make_ready()
             elif (job := member.next_job(now_s)) is not None:
                 await self._handle(slot, job)
                 del job  # An idle slot must not keep its last job in memory.
@@ -227,7 +255,7 @@ class HandlerPool:
             self._member.handler_ended(job)
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
-        slot.job, state, context = job, state_of(job), self._context.copy()
+        slot.job, state, context = job, state_of(job), slot.context.copy()
         try:
             try:
                 if not self._is_direct:

@@ -12,11 +12,11 @@ from streamkeep.consumer.records import ConsumedBatch, Headers, Record
 from streamkeep.groups.membership import GroupMember
 from streamkeep.producer.transactions.offsets import TransactionJobs
 from streamkeep.queues.copies import JobCopy, RawJob, without_nulls
-from streamkeep.queues.options import check_number
+from streamkeep.queues.options import whole_ms
 from streamkeep.queues.settlements import Settlements
 from streamkeep.queues.states import JobState, Status
 from streamkeep.serializers import K, V
-from streamkeep_common.queues import DEAD_LETTERS, MAX_DELAY_MS
+from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import OffsetRanges
 
 
@@ -24,11 +24,9 @@ class Retry(Exception):  # noqa: N818 - an instruction, not an error
     """Raise this in a handler to have the job delivered again after `after_ms`, or by default after the
     consumer's backoff. It counts as a failure, but is not logged."""
 
-    def __init__(self, reason: str = "", *, after_ms: int | None = None) -> None:
+    def __init__(self, reason: str = "", *, after_ms: float | None = None) -> None:
         super().__init__(reason)
-        if after_ms is not None:
-            check_number("after_ms", after_ms, 0, MAX_DELAY_MS)
-        self.after_ms = after_ms
+        self.after_ms = None if after_ms is None else whole_ms("after_ms", after_ms)
 
 
 class Postpone(Exception):  # noqa: N818 - an instruction, not an error
@@ -36,10 +34,9 @@ class Postpone(Exception):  # noqa: N818 - an instruction, not an error
     for a rate limit. Nothing limits how often a job is postponed.
     """
 
-    def __init__(self, reason: str = "", *, after_ms: int) -> None:
+    def __init__(self, reason: str = "", *, after_ms: float) -> None:
         super().__init__(reason)
-        check_number("after_ms", after_ms, 0, MAX_DELAY_MS)
-        self.after_ms = after_ms
+        self.after_ms = whole_ms("after_ms", after_ms)
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let it travel from a process pool, although `after_ms` is not among its `args`."""
@@ -194,12 +191,12 @@ class Job(BaseJob[K, V]):
         """Mark the job as done. It is never delivered again."""
         return self._settle("acknowledged")
 
-    def retry(self, *, after_ms: int | None = None) -> Coroutine[Any, Any, None]:
+    def retry(self, *, after_ms: float | None = None) -> Coroutine[Any, Any, None]:
         """Count a failure, and deliver the job again after `after_ms` or the consumer's backoff. At
         `max_failures` the job becomes a dead letter instead."""
         return self._settle(Retry(after_ms=after_ms))
 
-    def postpone(self, *, after_ms: int) -> Coroutine[Any, Any, None]:
+    def postpone(self, *, after_ms: float) -> Coroutine[Any, Any, None]:
         """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
         return self._settle(Postpone(after_ms=after_ms))
 
@@ -319,11 +316,11 @@ class Jobs(BaseJobs[Job[K, V]]):
         """Acknowledge every job that has no outcome yet; see `Job.ack`."""
         await self._settle_rest("acknowledged")
 
-    async def retry(self, *, after_ms: int | None = None) -> None:
+    async def retry(self, *, after_ms: float | None = None) -> None:
         """Retry every job that has no outcome yet; see `Job.retry`."""
         await self._settle_rest(Retry(after_ms=after_ms))
 
-    async def postpone(self, *, after_ms: int) -> None:
+    async def postpone(self, *, after_ms: float) -> None:
         """Postpone every job that has no outcome yet; see `Job.postpone`."""
         await self._settle_rest(Postpone(after_ms=after_ms))
 

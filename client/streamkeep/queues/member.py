@@ -8,13 +8,14 @@ the jobs that it holds, and rejoins under a new member id.
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import get_args
+from typing import Any, get_args
 
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.queues import earlier_letters
@@ -120,8 +121,8 @@ class QueueMember:
         self._is_leaving, self._expires_s = False, NEVER
         self._sent: queues_pb2.QueueRequest | None = None
         """The limits last sent to the broker, or None before the stream's first request."""
-        self._logs = (0, 0)
-        """The current second and the number of job warnings in it, for limiting the log rate."""
+        self._logs: dict[int, tuple[int, int]] = {}
+        """For each log level, the current second and the number of messages in it, for limiting the rate."""
 
     # --- lifecycle ---
 
@@ -160,6 +161,16 @@ class QueueMember:
             for job in jobs:
                 self.release(job)
         self._wake_idle(len(self._idle))
+
+    async def unless_stopped(self, work: Coroutine[Any, Any, object]) -> None:
+        """Wait for `work` and raise its error, but cancel it and return if the member stops first."""
+        working, stopping = start_task(work), start_task(self.stopped.wait())
+        try:
+            await asyncio.wait([working, stopping], return_when=asyncio.FIRST_COMPLETED)
+            if not self.stopped.is_set():
+                working.result()
+        finally:
+            await cancel_and_wait(working, stopping)
 
     async def flush(self, timeout_s: float) -> None:
         """Wait up to `timeout_s` until all dead letters and job outcomes are stored, and every job that the
@@ -395,7 +406,9 @@ class QueueMember:
                 await self.client.clock.sleep(LETTER_RETRY_S)
         if state_of(job).status == "dying":
             message = "%s is a dead letter of queue '%s' (%s): %s(%r)"
-            self.log(message, where, self.queue, cause, type(error).__name__, error_message(error))
+            facts = where, self.queue, cause, type(error).__name__, error_message(error)
+            is_instruction = isinstance(error, Retry | Reject) and error.__cause__ is None
+            self.log(message, *facts, error=None if is_instruction else error, level=logging.ERROR)
             self._finish(job, "dead")
 
     def _letter_ended(self, job: AnyJob) -> None:
@@ -403,18 +416,27 @@ class QueueMember:
         self._letter_errors.pop(job, None)
         self._changed.set()
 
-    def log(self, message: str, *arguments: object, error: BaseException | None = None) -> None:
-        """Log a warning about a job, unless LOGS_PER_S warnings have already been logged in this second."""
-        second, (last_second, count) = int(self.client.clock.monotonic()), self._logs
+    def log(
+        self,
+        message: str,
+        *arguments: object,
+        error: BaseException | None = None,
+        level: int = logging.WARNING,
+    ) -> None:
+        """Log a message about a job, unless LOGS_PER_S of its level have been logged in this second."""
+        second, (last_second, count) = int(self.client.clock.monotonic()), self._logs.get(level, (0, 0))
         if second != last_second and count > LOGS_PER_S:
-            _logger.warning("%d more warnings about queue '%s' were omitted", count - LOGS_PER_S, self.queue)
-        self._logs = second, (count + 1 if second == last_second else 1)
-        if self._logs[1] <= LOGS_PER_S:
-            _logger.warning(message, *arguments, exc_info=error)
+            omitted = count - LOGS_PER_S, logging.getLevelName(level).lower(), self.queue
+            _logger.log(level, "%d more %ss about queue '%s' were omitted", *omitted)
+        count = count + 1 if second == last_second else 1
+        self._logs[level] = second, count
+        if count <= LOGS_PER_S:
+            _logger.log(level, message, *arguments, exc_info=error)
 
     # --- methods that jobs call (the `Owner` protocol) ---
 
     async def settle(self, jobs: Sequence[AnyJob], verdict: Verdict) -> None:
+        self.client.loop.check()
         settlements, chance = self._settlements, self.client.rng.random()
         for job in jobs:
             _check_may_settle(job, verdict)

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Literal
+from decimal import Decimal
+from math import ceil, isfinite
+from numbers import Real
+from typing import Any, Literal
 
+from streamkeep.user_functions import ASYNC, check_function
 from streamkeep.user_values import whole_number
 from streamkeep_common.queues import MAX_DELAY_MS
 
@@ -30,11 +35,14 @@ class QueueOptions:
     client_id: str
 
     def __post_init__(self) -> None:
-        for name in ("max_failures", "max_losses", "max_processing_ms", "session_timeout_ms"):
+        for name in ("max_failures", "max_losses"):
             if getattr(self, name) is not None:
                 check_number(name, getattr(self, name), 1, 2**31 - 1)
+        for name in ("max_processing_ms", "session_timeout_ms"):
+            if getattr(self, name) is not None:
+                object.__setattr__(self, name, whole_ms(name, getattr(self, name), 1, 2**31 - 1))
         for name in ("backoff_ms", "max_backoff_ms", "close_timeout_ms"):
-            check_number(name, getattr(self, name), 0, MAX_DELAY_MS)
+            object.__setattr__(self, name, whole_ms(name, getattr(self, name)))
 
     def backoff_after_ms(self, failures: int, chance: float) -> int:
         """Return the retry delay for a job with `failures` earlier failures. `chance` is a random number from
@@ -52,8 +60,14 @@ class RunOptions:
     processes: int | None
     max_jobs_per_process: int | None
     until: Literal["empty"] | None
+    initializer: Callable[[], object] | None
+    around: Callable[[Any], Any] | None
 
     def __post_init__(self) -> None:
+        if self.initializer is not None:
+            check_function(self.initializer, "initializer", ASYNC)
+        if self.around is not None:
+            check_function(self.around, "around", advice="pass a function that returns a context manager")
         check_number("concurrency", self.concurrency, 1, MAX_CONCURRENCY)
         if self.until not in (None, "empty"):
             raise ValueError(f"until must be 'empty' or None, not {self.until!r}")
@@ -65,6 +79,16 @@ class RunOptions:
             check_number("max_jobs_per_process", self.max_jobs_per_process, 1, 2**31 - 1)
             if self.processes is None:
                 raise ValueError("max_jobs_per_process needs `processes`")
+
+
+def whole_ms(name: str, given: object, lowest: int = 0, highest: int = MAX_DELAY_MS) -> int:
+    """Return a duration, rounded up to whole milliseconds. Raises ValueError if it is out of range."""
+    is_number = isinstance(given, Real | Decimal) and not isinstance(given, bool)
+    number: Any = given
+    if not (is_number and isfinite(number) and lowest <= number <= highest):
+        raise ValueError(f"{name} must be a number from {lowest} to {highest}, not {given!r}")
+    rounded: int = ceil(number)
+    return rounded
 
 
 def check_number(name: str, given: object, lowest: int, highest: int) -> None:

@@ -306,7 +306,8 @@ def work(
     Exit code 0 acknowledges the job, and any other retries it with backoff. The command gets JOB_ID,
     JOB_TOPIC, JOB_PARTITION, JOB_OFFSET, JOB_DELIVERY_COUNT, JOB_KEY, JOB_KEY_BASE64 and JOB_HEADERS (pairs
     in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. After Ctrl-C
-    or SIGTERM, running commands have 25 seconds to finish. If the worker is killed, so are they.
+    or SIGTERM, running commands have 25 seconds to finish. If the worker is killed, so are they. With
+    --until-empty, the exit code is 130 after a signal.
     """
     from streamctl.commands.queue import working
     from streamctl.connection import ask

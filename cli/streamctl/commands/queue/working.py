@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 from base64 import b64encode
 from collections.abc import Sequence
 from contextlib import closing, suppress
 
-from streamctl.errors import CommandError
+from streamctl.errors import CommandError, ExitCode
 from streamkeep import Job, QueueConsumer, Reject, Retry
+from streamkeep.errors import StoppedError
+from streamkeep.queues.processes.parent import SIGNAL_LAG_S
 from streamkeep.queues.results import describe_exit
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import KIB
@@ -34,7 +37,8 @@ async def work(
 ) -> None:
     """Run the command for each job of the queue, until this coroutine is cancelled, and then return.
 
-    After cancellation, commands that are still running may finish within the consumer's close timeout.
+    After cancellation, commands that are still running may finish within the consumer's close timeout. With
+    `until_empty`, it then raises CommandError, because jobs may be left.
     """
     require_unix("`queue work`")
     with closing(Reaper()) as reaper:
@@ -44,10 +48,14 @@ async def work(
             running = start_task(consumer.run(handler.run, concurrency=concurrency, until=until))  # type: ignore[arg-type]
             with suppress(asyncio.CancelledError):
                 await asyncio.shield(running)
+            handler.is_stopping = not running.done()
             consumer.stop()
-            await running
+            with suppress(StoppedError):
+                await running
     if handler.failure is not None:
         raise CommandError(f"cannot start {command[0]}: {handler.failure.strerror}")
+    if until_empty and handler.is_stopping:
+        raise CommandError("stopped by a signal before the queue was empty", ExitCode.INTERRUPTED)
 
 
 class _Command:
@@ -62,6 +70,7 @@ class _Command:
     ) -> None:
         self.failure: OSError | None = None
         """Why the command could not be started, which is not the job's fault."""
+        self.is_stopping = False
         self._consumer = consumer
         self._command = command
         self._reject_code = reject_code
@@ -85,6 +94,11 @@ class _Command:
                 kill_group(process.pid)
                 await process.wait()
             self._reaper.discard(process.pid)
+        if process.returncode in (-signal.SIGTERM, 128 + signal.SIGTERM):
+            await asyncio.sleep(SIGNAL_LAG_S)
+            if self.is_stopping:  # A service manager has signalled every process, so the job has not failed.
+                await job.release()
+                return
         if code := process.returncode:
             ending = f"the command {describe_exit(code)}"
             _logger.warning("%s for offset %d of %s-%d", ending, job.offset, job.topic, job.partition)

@@ -2,7 +2,9 @@
 
 Each is a length and that many bytes. A child begins with READY. It answers each job with READY if the handler
 returned, or else with a `Report`. Before that it may send reports that settle the job, which the worker
-answers.
+answers. A child that lacks a job's schema answers UNPREPARED, and once it has the schema READY, or the report
+of the registry's refusal. When the worker stops writing, the child delivers what its jobs have sent, and then
+stops writing too.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from streamkeep_common.limits import KIB, MIB
 
 LENGTH = struct.Struct("!I")
 READY = b""
+UNPREPARED = b"unprepared"
 MAX_REPORT_BYTES = MIB
 _MAX_TEXT = 16 * KIB
 _KNOWN = (Retry, Reject, Postpone, UnusableResult, LeaseLostError)

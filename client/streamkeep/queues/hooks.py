@@ -1,0 +1,73 @@
+"""Runs a program's own code where its queue handler runs: in the same thread, task or process."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
+from contextvars import Context, copy_context
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
+
+from streamkeep.queues.results import UnusableResult
+from streamkeep.queues.threads import Handler
+from streamkeep.user_functions import ASYNC, UNRUN, kind_of, unrun_error
+from streamkeep_common.client_log import get_logger
+
+J = TypeVar("J")
+Initializer: TypeAlias = Callable[[], object]
+Around: TypeAlias = Callable[[J], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
+
+_logger = get_logger(__name__)
+
+
+def initialize(initializer: Initializer) -> Context:
+    """Call a plain initializer, and return the context variables that it leaves."""
+    if isinstance(result := initializer(), UNRUN):
+        raise unrun_error(result)
+    return copy_context()
+
+
+async def initialize_on_loop(initializer: Initializer) -> Context:
+    """Like `initialize`, but the initializer may be a coroutine function."""
+    if inspect.iscoroutine(result := initializer()):
+        await result
+    return copy_context()
+
+
+def surrounded(handler: Handler, around: Around[Any] | None) -> Handler:
+    """Return a handler that calls `handler` within the context manager that `around` returns for the job."""
+    if around is None:
+        return handler
+    return partial(_await_within if kind_of(handler) == ASYNC else _call_within, handler, around)
+
+
+def _call_within(handler: Handler, around: Callable[[Any], Any], job: object) -> object:
+    with around(job):
+        if not inspect.iscoroutine(result := handler(job)):
+            return result
+        result.close()
+        raise UnusableResult(
+            "the handler is a plain function that returned a coroutine, which would run outside of "
+            "`around`; define the handler with `async def`"
+        )
+
+
+async def _await_within(handler: Callable[[Any], Any], around: Around[Any], job: object) -> object:
+    async with AsyncExitStack() as stack:
+        if isinstance(manager := around(job), AbstractAsyncContextManager):
+            await stack.enter_async_context(manager)
+        else:
+            stack.enter_context(manager)
+        return await handler(job)
+
+
+def warn_of_shared_state(context: Context) -> None:
+    """Warn if jobs that start with copies of `context` would share an application context of Flask."""
+    has_app_context = getattr(sys.modules.get("flask"), "has_app_context", None)
+    if has_app_context is not None and context.copy().run(has_app_context):
+        _logger.warning(
+            "all jobs share one application context of Flask, and so `g` and the database session, in which "
+            "one job can commit the changes of another; pass around=lambda job: app.app_context() to run()"
+        )
