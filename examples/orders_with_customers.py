@@ -13,7 +13,7 @@ streamctl consume orders-with-customers
 from dataclasses import dataclass
 from decimal import Decimal
 
-from streamkeep.streams import App
+from streamkeep.streams import App, Record
 
 
 @dataclass
@@ -32,7 +32,13 @@ def with_customer(order: Order, customer: Customer | None) -> dict[str, object]:
     return {"id": order.id, "total": order.total, "customer": None if customer is None else customer.name}
 
 
+def operation(result: Record[int, dict[str, object] | None]) -> dict[str, str]:
+    """Replace the headers of the change that caused a result: deleting a customer deletes no order."""
+    return {"op": "d" if result.value is None else "u"}
+
+
 app = App("order-details")
 customers = app.table("shop.public.customers", key=int, value=Customer)
 orders = app.table("shop.public.orders", key=int, value=Order)
-orders.left_join(customers, with_customer, on=lambda order: order.customer_id).to("orders-with-customers")
+details = orders.left_join(customers, with_customer, on=lambda order: order.customer_id)
+details.with_headers(operation).to("orders-with-customers")

@@ -161,9 +161,11 @@ class App:
         metrics.
 
         With `until="end"`, it processes the records that are in the input topics now, closes all windows, and
-        returns. Raises TopologyError, ProcessingError, StateError, or the SDK's errors. If the cluster
-        becomes unavailable after the start, the application waits for it. `tls` and `credentials` are the
-        same as for `streamkeep.Client`.
+        returns. If a signal stops it before that, it commits and raises StoppedError.
+
+        Raises TopologyError, ProcessingError, StateError, or the SDK's errors. If the cluster becomes
+        unavailable after the start, the application waits for it. `tls` and `credentials` are the same as for
+        `streamkeep.Client`.
         """
         if until not in (None, "end"):
             raise ValueError(f"until must be 'end' or None, not {until!r}")
@@ -184,7 +186,8 @@ class App:
 
     def wait_until_ready(self, timeout: Duration | None = "30s") -> None:
         """Wait until this process can answer queries: it has joined its group, restored its tasks and loaded
-        its tables. Call this from a thread other than the one that calls `run`, even before `run` has begun.
+        its tables and foreign-key joins. Call this from a thread other than the one that calls `run`, even
+        before `run` has begun.
 
         Raises NotReadyError if `timeout` expires or the run ends first. A timeout of None waits indefinitely,
         and "0s" checks without waiting.
@@ -205,7 +208,7 @@ class App:
 
         `partitions` is one partition count for all source topics, or a count for each topic by name. `now` is
         the simulated wall-clock time, against which `max_clock_skew` is measured. Without `now`, no timestamp
-        counts as being in the future, and wall-clock timers count from 0.
+        counts as being in the future, and the results of wall-clock timers are dated from the latest record.
         """
         counts = {
             topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1)

@@ -6,8 +6,10 @@ import dataclasses
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import date, datetime, time
 from functools import partial
 from typing import Any, TypeAlias, TypeVar, get_args, get_origin
+from uuid import UUID
 
 import msgspec
 import msgspec.inspect
@@ -111,11 +113,18 @@ def key_codec(given: Any) -> Codec:
         return codec
     if codec.name != "json":
         return replace(codec, canonical=partial(_reserialized, codec))
+    if given in (UUID, date, datetime, time):
+        codec = replace(codec, decode_json=partial(_read_text_key, codec.read))
     variants = KeyVariants(given, codec.read) if KeyVariants.are_needed(given) else None
     canonical = canonical_json(codec.read) if variants is None else variants.serialize
     write = partial(_encode_checked_key, codec.read) if _can_change(given) else encode_sorted
     encode = write if _has_one_serialization(given) else lambda key: canonical(write(key))
     return replace(codec, encode=encode, canonical=canonical, variants=variants)
+
+
+def _read_text_key(read: Callable[[bytes], Any], data: bytes) -> Any:
+    """Decode a key that is a string in JSON, also without its quotes, as the PostgreSQL source writes it."""
+    return read(data if b'"' in data else b'"%b"' % data)
 
 
 def _can_change(kind: Any) -> bool:

@@ -57,6 +57,7 @@ class Driver:
             raise ValueError(f"topic '{topic}' has no partition {partition}: see app.test(partitions=)")
         time = self._time if at is None else instant_ms(at)
         self._time = max(self._time, time)
+        self._run.note_time(time)
         pairs = [header_pairs(headers)] if headers else None
         self._run.write(
             Write(
@@ -64,6 +65,7 @@ class Driver:
             )
         )
         self._run.settle()
+        self._run.note_time(self._event_time())
 
     def advance(self, by: Duration) -> None:
         """Advance event time, which closes windows and fires timers, and advance the wall clock as much.
@@ -73,7 +75,7 @@ class Driver:
         """
         by_ms = duration_ms(by, "by")
         sources = [each for task in self._run.tasks.values() for each in task.sources]
-        self._time = max(self._time, *(each.time for each in sources)) + by_ms
+        self._time = self._event_time() + by_ms
         self._run.advance_clock(by_ms)
         for step in self._run.layout.in_flow_order():
             for source in (each for each in sources if each.step is step):
@@ -83,7 +85,7 @@ class Driver:
 
     def advance_clock(self, by: Duration) -> None:
         """Advance only the wall clock, which fires the timers that were set with `clock="wall"`. The clock
-        starts at `app.test(now=)`, or else at 0.
+        starts at `app.test(now=)`. Without that, the timers' results are dated from the latest record.
         """
         self._run.advance_clock(duration_ms(by, "by"))
 
@@ -126,6 +128,9 @@ class Driver:
                 map(tuple, write.headers or repeat(())),
             )
         return records
+
+    def _event_time(self) -> int:
+        return max(self._time, *(each.time for task in self._run.tasks.values() for each in task.sources))
 
 
 def _encoded(codec: Codec, value: object) -> bytes | None:

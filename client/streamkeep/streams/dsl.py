@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Generic, Literal, TypeVar, overload
 
+from streamkeep.producer.arguments import HeadersArgument
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import (
     Codec,
@@ -83,7 +84,9 @@ class Stream(Generic[K, V]):
         self._step = step
 
     def map(self, function: Callable[[V], W], *, value: Format[W] | None = None) -> Stream[K, W]:
-        """Replace each value with the result of `function`. The key, timestamp and headers are unchanged."""
+        """Replace each value with the result of `function`. The key, timestamp and headers are unchanged,
+        except that every step that makes new values drops the header `streamkeep.types`.
+        """
         _check_step(function, "map", GENERATOR)
         return self._then("map", stateless.Map, function, value=codec_of(value))
 
@@ -144,6 +147,13 @@ class Stream(Generic[K, V]):
         record: Any = Record
         codec = json_codec(record[self._step.key.type | None, self._step.value.type])
         return self._then("records", stateless.Records, None, value=codec)
+
+    def with_headers(self, function: Callable[[Record[K, V]], HeadersArgument]) -> Stream[K, V]:
+        """Replace each record's headers with those that `function` returns for the whole `Record`: a mapping
+        or (name, value) pairs, as in `lambda record: [*record.headers, ("checked", "yes")]`.
+        """
+        _check_step(function, "with_headers")
+        return self._then("with_headers", stateless.WithHeaders, function)
 
     def branch(self, *conditions: Callable[[V], object]) -> tuple[Stream[K, V], ...]:
         """Split the stream into one stream for each condition, plus a last one for records that match none. A
@@ -435,6 +445,14 @@ class Table(Generic[K, V]):
         """Like `join`, but keep every key of this table, merging it with None if `other` has no row."""
         return self._join(other, Join("left_join", merge), on, value, name)
 
+    def with_headers(self, function: Callable[[Record[K, V | None]], HeadersArgument]) -> Table[K, V]:
+        """Like `Stream.with_headers`, for the table's updates. The value of a deletion is None."""
+        _check_step(function, "with_headers")
+        step = self._graph.stateless(
+            self._partitioned(), "with_headers", stateless.WithHeaders, function, is_table=True
+        )
+        return Table(self._graph, step, self._read, self._stores)
+
     def changes(self) -> Stream[K, V | None]:
         """Return the table's updates as a stream, with None for a deleted key. If the table is the result of
         an aggregation, several updates of a key may be combined into one.
@@ -458,7 +476,9 @@ class Table(Generic[K, V]):
 
         While the process is starting, or the table is being restored or first loaded, the call waits for up
         to 30 s and then raises NotReadyError. A key whose task runs in another process raises
-        NotOwnerError if the application has an `address`, and otherwise gives None.
+        NotOwnerError if the application has an `address`, and otherwise gives None. With an `address`, once
+        any process has seen a key of the table that another partitioner has placed, a key that may be
+        elsewhere raises TopologyError.
         """
         value: V | None = self._read(_running_state(self._graph).fetch, self._step.key.encode(key))
         return value
@@ -481,7 +501,8 @@ class Table(Generic[K, V]):
         """Return the `address` of the process that has the key, which must be in the partition that the
         default partitioner chooses. The answer can be out of date during a rebalance or after a crash.
 
-        While no process has the key's task, the call waits for up to 30 s and then raises NotReadyError.
+        While no process has the key's task, the call waits for up to 30 s and then raises NotReadyError. It
+        raises TopologyError as `get` does.
         """
         return _advertising(self._graph).owner(self._stores[0], self._step.key.encode(key))
 

@@ -112,6 +112,14 @@ class MemoryRun(Queries):
                     pass
                 is_busy |= self.commit(task)
 
+    def note_time(self, time: int) -> None:
+        """In a test without a start time, keep the results of wall-clock timers from being dated before
+        `time`. The timers still count only the time that `advance_clock` adds.
+        """
+        environment = self.environment
+        if self._wall_start_ms:
+            environment.wall_shift_ms = max(environment.wall_shift_ms, time - environment.wall_clock_ms())
+
     def advance_clock(self, by_ms: int) -> None:
         """Advance the wall clock, and fire each wall-clock timer at its own time."""
         end_ms = self.now_ms + by_ms

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from streamkeep.streams import App, Process
+from streamkeep.streams import App, Process, tumbling
 
 
 def test_each_record_goes_to_the_topic_that_is_chosen_for_it():
@@ -63,7 +63,7 @@ def test_a_wall_clock_timer_ignores_event_time_and_survives_a_restart(errors, no
         test.end()
         assert test.read("out") == []
         test.advance_clock("1h")
-        expected = [(now or 0) + minutes * 60_000 for minutes in (1, 2, 3)]
+        expected = [(now or 4_000_000) + minutes * 60_000 for minutes in (1, 2, 3)]
         assert [(each.value, each.timestamp_ms) for each in test.records("out")] == list(
             zip(expected, expected, strict=True)
         )
@@ -80,11 +80,24 @@ def test_a_wall_clock_timer_is_replaced_like_any_other(command):
         assert len(test.read("out")) == (command == "event")
 
 
-def test_a_key_that_expires_loses_its_wall_clock_timer():
-    app = App("a")
+@pytest.mark.parametrize("errors", ["stop", "skip"])
+@pytest.mark.parametrize("next_key", ["k", "other"])
+def test_a_wall_clock_timer_fires_once_before_its_key_expires(errors, next_key):
+    app = App("a", errors=errors)
     app.stream("in", key=str, value=str).process(Reminder, expire_after="1s").to("out")
-    with app.test() as test:
+    with app.test(now=10_000) as test:
         test.send("in", "wall", key="k")
-        test.send("in", "cancel", key="other", at=2_000)
+        test.restart()
+        test.send("in", "cancel", key=next_key, at=2_000)
+        assert test.read("out") == [("k", 10_000)]
         test.advance_clock("1h")
-        assert test.read("out") == []
+        assert test.read("out") == [("k", 10_000)]
+
+
+def test_without_a_start_time_a_window_accepts_the_results_of_wall_clock_timers():
+    app = App("a")
+    app.stream("in", key=str, value=str).process(Reminder).window(tumbling("1h")).count().to("out")
+    with app.test() as test:
+        test.send("in", "wall", key="k", at="2024-05-06T09:10")
+        test.advance("2h")
+        assert ([each["value"] for _, each in test.read("out")], test.metrics.late) == ([3], 0)

@@ -14,6 +14,7 @@ from streamctl.ui.interrupts import heeded_signals
 from streamctl.ui.output import is_colourful, note
 from streamctl.ui.progress import status_line
 from streamctl.ui.sdk_log import showing_sdk_warnings
+from streamkeep.errors import StoppedError
 from streamkeep.security import ClientSecurity
 from streamkeep.stop_signals import handling_signals
 from streamkeep.streams import App, Metrics, ProcessingError
@@ -44,6 +45,8 @@ class Job:
                     tls=self.security.tls,
                     credentials=self.security.credentials,
                 )
+        except StoppedError:  # The caller has seen the signal, and sets the exit code.
+            return app.metrics()
         except ProcessingError as error:
             note("".join(traceback.format_exception(error.__cause__)).rstrip())
             raise

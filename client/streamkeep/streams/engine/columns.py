@@ -60,6 +60,12 @@ class Columns(Struct):
     def with_values(self, values: Sequence[Any]) -> Columns:
         return replace(self, values=values)
 
+    def without_header(self, name: str) -> Columns:
+        if self.headers is None:
+            return self
+        headers = [own and [each for each in own if each[0] != name] for own in self.headers]
+        return replace(self, headers=headers if any(headers) else None)
+
     def row(self, index: int) -> int:
         """Return the position in the originally fetched batch (`origin`) of the record at `index`."""
         return index if self.rows is None else self.rows[index]

@@ -56,6 +56,10 @@ class Environment:
     """The clock of wall-clock timers. It equals `now_ms`, except in a test that was given no start time."""
     max_letter_bytes: int = MAX_BATCH_BYTES
     """The dead-letter topic's `max_batch_bytes`."""
+    wall_shift_ms: int = 0
+    """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
+    misplaced: dict[str, str] = field(default_factory=dict)
+    """Describes a key that another partitioner has placed, for each changelog whose queries are affected."""
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)
     """For each step, the serialized keys that it has recently seen, indexed by a form that equal keys share.
 

@@ -104,6 +104,11 @@ class ForeignKeys(StatefulOperator):
         super().__init__(step, context, codec_of(bytes))
         self._config: ForeignKeyJoin = step.config
 
+    def resume(self) -> None:
+        self.placement.check_references(
+            self._config.right_key, (key for _, key in self.store.backend.items())
+        )
+
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
         raw = self.raw_values(batch, 0) or [None] * len(batch)

@@ -6,10 +6,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from streamkeep.streams.codecs import canonical_key
+from streamkeep.serializers import FetchesSchemas
+from streamkeep.streams.codecs import Codec, canonical_key
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
-from streamkeep.streams.engine.step import READING, Role, Step
+from streamkeep.streams.engine.step import QUERIED, READING, Role, Step
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.partitioning import KeyHashes
@@ -61,7 +63,7 @@ def _reset_advice(app: str) -> str:
 
 
 def _has_variants(step: Step) -> bool:
-    return step.key.name == "json" and step.key.canonical is not None and step.key.type is not int
+    return step.key.canonical is not None and step.key.type is not int
 
 
 class Placement:
@@ -70,7 +72,8 @@ class Placement:
     """
 
     # A misplaced key is an error if any input is repartitioned, because the key would miss its join partners.
-    # Otherwise it is a warning, because all producers may share a custom partitioner.
+    # Otherwise it is a warning, because all producers may share a custom partitioner. Only queries across
+    # processes then cannot find the key's task.
 
     def __init__(self, step: Step, context: Context) -> None:
         self._step = step
@@ -84,8 +87,10 @@ class Placement:
         ]
         roles = {each.role for side in self._readers for each in side}
         self._is_repartitioned = Role.RECEIVE in roles
+        has_address = context.environment.options.address is not None
+        self._is_routed = has_address and step.role in QUERIED and Role.SOURCE in roles
         self._is_active = self._partitions > 1 and (
-            _has_variants(step) or (len(step.inputs) > 1 and Role.SOURCE in roles)
+            _has_variants(step) or self._is_routed or (len(step.inputs) > 1 and Role.SOURCE in roles)
         )
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
@@ -107,12 +112,20 @@ class Placement:
             "uses another partitioner or serializes the key differently"
         )
         advice = "Repartition the topic with key_by, or read a table with everywhere=True."
+        if self._step.role is Role.FOREIGN_KEY:
+            advice = (
+                'Copy the topic with app.table(...).to("copy") and join a table of the copy, or give its '
+                "producers the default partitioner (murmur2_random in librdkafka)."
+            )
         if self._is_repartitioned:
             raise TopologyError(f"{description}, so the join would miss rows", advice=advice)
         self._is_active = False
+        if self._is_routed:
+            self._context.environment.misplaced[self._step.topic] = description
         _logger.warning(
-            "%s. Joins will miss matches unless all producers use the same partitioner. %s",
+            "%s. Joins will miss matches unless all producers use the same partitioner%s. %s",
             description,
+            ", and queries cannot find the process that has a key" if self._is_routed else "",
             advice,
         )
 
@@ -122,12 +135,30 @@ class Placement:
 
         Raises StateError if a key is stored under two encodings, or now belongs to another partition.
         """
-        if not _has_variants(self._step):
-            return backend
-        stored_keys: dict[bytes, bytes] = {}
         offset = key_offset(self._step)
-        for stored in list(backend):
-            key = canonical_key(self._step.key, stored[offset:])
+        if _has_variants(self._step):
+            stored_keys = self._older_keys(backend, offset)
+            backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
+            check_equal_keys_have_equal_bytes(self._step, self._context, (key[offset:] for key in backend))
+        if self._is_routed and not self._is_repartitioned:
+            self.check_records(key[offset:] for key in backend)
+        return backend
+
+    def check_references(self, codec: Codec, keys: Iterable[bytes]) -> None:
+        """Raise StateError if a serializer now writes other bytes for a key to which stored values refer."""
+        if codec.serializer is not None:
+            for key in dict.fromkeys(keys):
+                if self._rewritten(codec, key) != key:
+                    raise self._changed_key_error(codec, key, "is part of a join's state")
+
+    def _older_keys(self, backend: Backend, offset: int) -> dict[bytes, bytes]:
+        """Return the store's keys that are serialized differently now, by their present bytes."""
+        codec, stored_keys, everything = self._step.key, dict[bytes, bytes](), list(backend)
+        rows = [each for each in everything if not each.startswith(RESERVED)]
+        # Such state also has the keys within other entries, where they cannot be translated.
+        embeds_keys = len(rows) < len(everything) or self._step.role is Role.FOREIGN_KEY
+        for stored in rows:
+            key = self._rewritten(codec, stored[offset:])
             canonical = stored[:offset] + key
             if canonical == stored:
                 continue
@@ -136,15 +167,35 @@ class Placement:
                 raise self._state_error(
                     f"has separate state for the equal keys {stored[offset:]!r} and {other!r}"
                 )
-            if self._is_repartitioned and self._misplaced([key]) is not None:
-                raise self._state_error(
-                    f"has state for key {stored[offset:]!r}, which is now serialized as {key!r} "
-                    "and belongs to another partition"
-                )
+            has_serializer = codec.serializer is not None
+            if has_serializer and embeds_keys:
+                raise self._changed_key_error(codec, stored[offset:], "is part of a join's state")
+            if (self._is_repartitioned or has_serializer) and self._misplaced([key]) is not None:
+                raise self._changed_key_error(codec, stored[offset:], "belongs to another partition")
             stored_keys[canonical] = stored
-        backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
-        check_equal_keys_have_equal_bytes(self._step, self._context, (key[offset:] for key in backend))
-        return backend
+        return stored_keys
+
+    def _rewritten(self, codec: Codec, key: bytes) -> bytes:
+        serializer: object = codec.serializer
+        if not isinstance(serializer, FetchesSchemas):
+            return canonical_key(codec, key)
+        try:
+            return codec.encode(codec.decode(key))
+        except (TypeError, ValueError) as error:
+            raise self._schema_error(f"{key!r}, which does not fit the key's schema: {error}") from error
+
+    def _changed_key_error(self, codec: Codec, key: bytes, consequence: str) -> StateError:
+        problem = f"{key!r}, which is now serialized as {canonical_key(codec, key)!r} and {consequence}"
+        if codec.serializer is None:
+            return self._state_error(f"has state for key {problem}")
+        return self._schema_error(problem)
+
+    def _schema_error(self, problem: str) -> StateError:
+        return StateError(
+            f"step '{self._step.name}' has state for key {problem}",
+            advice="Give the key's serializer the schema with which the state was written, or rebuild the "
+            f"state from the inputs: streamctl streams reset {self._app}",
+        )
 
     def _misplaced(self, keys: Iterable[bytes]) -> bytes | None:
         distinct = dict.fromkeys(keys)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.producer.arguments import record_size
 from streamkeep.streams.codecs import Codec, skipping_none
 from streamkeep.streams.engine.columns import Columns, Origin, columns_of, map_column
@@ -67,6 +68,8 @@ class Operator:
 
     def emit(self, batch: Columns) -> None:
         if batch.times:
+            if batch.headers is not None and self.step.replaces_values:
+                batch = batch.without_header(TYPES_HEADER)  # It describes the columns of the old value.
             for operator, side in self.outputs:
                 operator.receive(batch, side)
 
@@ -247,10 +250,10 @@ class StatefulOperator(Operator):
         """Return pre-aggregated results from a repartition topic with their keys normalized, so that equal
         keys have equal bytes.
 
-        An upstream task that runs an earlier release may have serialized equal keys differently.
+        An upstream task with an earlier release or key schema may have serialized equal keys differently.
         """
         canonical = self.step.key.canonical
-        if canonical is None or self.step.key.name != "json":
+        if canonical is None:
             return partials
         normalized = [
             (start, canonical(key), records, time, state) for start, key, records, time, state in partials

@@ -102,14 +102,14 @@ class ProcessOperator(StatefulOperator):
             self._instance(key)  # The next commit stores the key's new last-activity time.
         self._fire_all(self._timers.pop_due(time))
         for _, key in self._expiry.pop_due(time):
-            self._expire(key)
+            self._expire(key, time, checked=self._skips_errors)
+        self._emit()
 
     def on_wall_clock(self) -> None:
         """Fire the wall-clock timers that are due."""
-        now_ms = self._wall_clock_ms()
-        for _, key in list(self.wall_timers.pop_due(now_ms)):
+        for _, key in list(self.wall_timers.pop_due(self._wall_clock_ms())):
             self._after_end.discard(key)
-            self._fire(key, now_ms, self.frontier.time, checked=self._skips_errors)
+            self._fire_wall_timer(key, self.frontier.time, checked=self._skips_errors)
             self._schedule(key, _stored_wake(self._instances[key]))
         self._emit()
 
@@ -176,7 +176,10 @@ class ProcessOperator(StatefulOperator):
         instance = self._instance(key)
         return self._codec.encode_state(Stored(instance, _stored_wake(instance)))
 
-    def _expire(self, key: bytes) -> None:
+    def _expire(self, key: bytes, watermark: int, *, checked: bool) -> None:
+        # In a backlog, event time outruns the clock, so the timer would have fired by now in a live run.
+        if (_stored_wake(self._instance(key)) or 0) < 0:
+            self._fire_wall_timer(key, watermark, checked=checked)
         self._adopt(key, Stored(self._class(), None))
         self._schedule(key, None)
         self._after_end.discard(key)
@@ -228,7 +231,7 @@ class ProcessOperator(StatefulOperator):
         while (due := _stored_wake(self._instance(key))) is not None and 0 <= due <= min(watermark, deadline):
             self._fire(key, due, due, checked=checked)
         if deadline <= watermark:
-            self._expire(key)
+            self._expire(key, watermark, checked=checked)
 
     def _fire_all(self, timers: Iterable[tuple[int, bytes]]) -> None:
         for due, key in timers:
@@ -238,6 +241,10 @@ class ProcessOperator(StatefulOperator):
             self._fire(key, due, due, checked=self._skips_errors)
             self._schedule(key, _stored_wake(self._instances[key]))
         self._emit()
+
+    def _fire_wall_timer(self, key: bytes, watermark: int, *, checked: bool) -> None:
+        now_ms = self._wall_clock_ms() + self.context.environment.wall_shift_ms
+        self._fire(key, now_ms, watermark, checked=checked)
 
     def _fire(self, key: bytes, due: int, watermark: int, *, checked: bool) -> None:
         instance = self._instance(key)

@@ -63,7 +63,12 @@ class Queries(ABC):
         return self.scan(topics, partition, copy)
 
     def owner(self, topic: str, key: bytes) -> str:
-        return self.addresses(topic, [self.partition_of(topic, key)])[0]
+        address = self.addresses(topic, [self.partition_of(topic, key)])[0]
+        self.check_placement(topic)
+        return address
+
+    def check_placement(self, topic: str, /) -> None:  # noqa: B027 - one process has all keys in a test
+        """Raise TopologyError if a key of this store may be in another process than its hash says."""
 
     def owners(self, topic: str) -> list[str]:
         return self.addresses(topic, range(self._partitions_of(topic)))

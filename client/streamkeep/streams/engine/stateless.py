@@ -7,7 +7,9 @@ from itertools import chain, compress, repeat
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context, Write
@@ -87,8 +89,19 @@ def _listed(returned: Any) -> list[Any]:
 
 class Records(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
-        headers = map(tuple, batch.headers or repeat(()))
-        self.emit(batch.with_values(list(map(Record, batch.keys, batch.values, batch.times, headers))))
+        self.emit(batch.with_values(_records(batch)))
+
+
+class WithHeaders(Operator):
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, returned = self.call(self.step.config, batch, _records(batch))
+        batch, headers = self.apply(header_pairs, batch, returned)
+        self.emit(replace(batch, headers=headers))
+
+
+def _records(batch: Columns) -> list[Record[Any, Any]]:
+    headers = map(tuple, batch.headers or repeat(()))
+    return list(map(Record, batch.keys, batch.values, batch.times, headers))
 
 
 class Branch(Operator):

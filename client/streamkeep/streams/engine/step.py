@@ -42,7 +42,12 @@ class Role(Enum):
 TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN, Role.RETAIN})
 TABLES = frozenset({Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN, Role.FOREIGN_KEY})
 STATEFUL = TIMED | TABLES
+QUERIED = frozenset({Role.TABLE, Role.AGGREGATE, Role.RETAIN, Role.FOREIGN_KEY})
+"""The steps whose state queries read."""
 READING = frozenset({Role.SOURCE, Role.RECEIVE})
+_NEW_VALUES = frozenset(
+    {"map", "flat_map", "map_async", "map_batches", "records", "join", "left_join", "outer_join"}
+)
 
 
 @dataclass(eq=False, frozen=True, slots=True, repr=False)
@@ -83,6 +88,11 @@ class Step:
     def expires(self) -> bool:
         """Return whether the step deletes the state of keys that have had no record for some time."""
         return self.role in (Role.AGGREGATE, Role.PROCESS) and self.config.expire_after_ms is not None
+
+    @property
+    def replaces_values(self) -> bool:
+        """Return whether the step's results have new values, but the headers of its input."""
+        return self.action in _NEW_VALUES
 
     @property
     def uses_time(self) -> bool:

@@ -101,6 +101,7 @@ class ChosenTopics:
         self._admin = admin
         self._layout = layout
         self._known = set(known)
+        self._chosen: set[str] = set()
         self._retention = retention
 
     async def ensure(self, topic: str) -> None:
@@ -112,6 +113,13 @@ class ChosenTopics:
             await _create(self._admin, [NewTopic(name=topic, partitions=count, settings=settings)])
         await self._retention.load(self._admin, [topic])
         self._known.add(topic)
+        self._chosen.add(topic)
+
+    def forget(self) -> bool:
+        """Look each chosen topic up again, since one may have been deleted. Return False if there is none."""
+        chosen, self._chosen = self._chosen, set()
+        self._known -= chosen
+        return bool(chosen)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,9 +196,10 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
 async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]) -> int:
     """Return the size limit of the dead-letter topic."""
     topic = options.dead_letter_topic
-    if topic is None or topic not in existing:
+    if topic is None:
         return MAX_BATCH_BYTES
-    return int((await admin.describe_topic_settings(topic))["max_batch_bytes"].value)
+    settings = await admin.describe_topic_settings(topic if topic in existing else "")
+    return int(settings["max_batch_bytes"].value)
 
 
 async def _create_missing(

@@ -11,7 +11,8 @@ from typing import NamedTuple, Protocol, TypeVar
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.task import Task
-from streamkeep.streams.errors import NotOwnerError, NotReadyError
+from streamkeep.streams.errors import NotOwnerError, NotReadyError, TopologyError
+from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.topic_partition import TopicPartition
 
 T = TypeVar("T")
@@ -55,6 +56,7 @@ class LiveState(Queries):
         """Held while committed state or the set of tasks changes."""
         self.global_tables: Mapping[str, Backend] = {}
         self.directory: Owners | None = None
+        self.misplaced_keys: MisplacedKeys | None = None
         self._app = app
         self._address = address
         self._published: Published | None = None
@@ -74,7 +76,7 @@ class LiveState(Queries):
             raise
         finally:
             with self.lock:
-                self.global_tables, self.directory, self._runner = {}, None, None
+                self.global_tables, self.directory, self.misplaced_keys, self._runner = {}, None, None, None
                 self._ended_runs += 1
                 self.publish(None)
 
@@ -112,8 +114,19 @@ class LiveState(Queries):
             else:
                 self._wait_while_running(why_not_ready)
             if answer is None and self._address is not None:
+                self.check_placement(topic)
                 self._check_is_here(topic, self.partition_of(topic, key))
         return answer
+
+    def check_placement(self, topic: str) -> None:
+        with self.lock:
+            finding = self.misplaced_keys and self.misplaced_keys.finding(topic)
+            if finding and not all(self._is_here(topic, each) for each in range(self.partition_count(topic))):
+                raise TopologyError(
+                    f"no process can tell where a key is, because {finding}",
+                    advice="Add a key_by, or give the producers the default partitioner (murmur2_random in "
+                    f"librdkafka), and then rebuild the state: streamctl streams reset {self._app}",
+                )
 
     def scan(self, topics: Sequence[str], partition: int | None, copy: Callable[[Collection[Task]], T]) -> T:
         local = [topic for topic in topics if topic not in self.global_tables]

@@ -31,6 +31,9 @@ class Readiness:
         """True until the process has joined its consumer group and begun to restore all its
         assigned tasks.
         """
+        self.loading_joins: set[str] = set()
+        """The changelog topics of the foreign-key joins that still lack rows which their tables had."""
+        self._layout = layout
         self._task_count = len(layout.tasks)
         self._partitions = {each for spec in layout.tasks for each in spec.inputs}
         self._topics = ["", *(step.topic for step in layout.graph.steps if step.role in STATEFUL)]
@@ -91,7 +94,9 @@ class Readiness:
     def loading(self) -> set[TopicPartition]:
         """Return the changelog partitions of the tables that are still on their initial load, and so may have
         stale rows."""
-        return {TopicPartition(self._tables[topic], partition) for topic, partition in self._loading}
+        tables = {TopicPartition(self._tables[topic], partition) for topic, partition in self._loading}
+        counts = self._layout.topic_partitions
+        return tables | {TopicPartition(it, each) for it in self.loading_joins for each in range(counts[it])}
 
     def pending(self, now_s: float) -> dict[str, str]:
         """Return the changelog topics whose state is not ready for queries, each with the reason."""
@@ -102,6 +107,7 @@ class Readiness:
         if self.is_joining or not self._is_settled:
             return dict.fromkeys(self._topics, "it is waiting for its tasks")
         pending = {self._tables[each.topic]: f"it is loading {each}" for each in self._loading}
+        pending |= {topic: f"it is loading the join in '{topic}'" for topic in sorted(self.loading_joins)}
         for spec in self._restoring:
             reason = f"it is restoring the task for {spec.inputs[0]}"
             pending |= dict.fromkeys(["", *(each.topic for each in spec.changelogs)], reason)

@@ -63,7 +63,7 @@ class Registry:
         return about
 
     async def record(self, about: About) -> None:
-        await self._write(_TOPOLOGY, msgspec.json.encode(about))
+        await self.write(_TOPOLOGY, msgspec.json.encode(about))
 
     async def last_finish(self) -> bytes | None:
         """Return a token that changes each time a process finishes a run with `until="end"`. Other processes
@@ -72,7 +72,7 @@ class Registry:
         return await self._read(_FINISHED)
 
     async def record_finish(self) -> None:
-        await self._write(_FINISHED, self._client.rng.randbytes(8).hex().encode())
+        await self.write(_FINISHED, self._client.rng.randbytes(8).hex().encode())
 
     async def addresses(self) -> dict[str, str]:
         """Return the addresses that processes have advertised, by member id. Some may have stopped since."""
@@ -87,9 +87,9 @@ class Registry:
         """Record the address of a member that has joined the group, and delete those of former members."""
         former = set(await self.addresses())  # Read first, or a member that is joining would look former.
         former -= {member_id, *(each.member_id for each in await self.members())}
-        await self._write(_ADDRESS + member_id.encode(), address.encode())
+        await self.write(_ADDRESS + member_id.encode(), address.encode())
         for each in sorted(former):
-            await self._write(_ADDRESS + each.encode(), None)
+            await self.write(_ADDRESS + each.encode(), None)
 
     async def members(self) -> Sequence[MemberInfo]:
         """Return the members of the application's consumer group, which are its running processes."""
@@ -142,6 +142,6 @@ class Registry:
                     advice=f"Only a principal that may create the topic can tell which. {ADVICE}",
                 )
 
-    async def _write(self, key: bytes, value: bytes | None) -> None:
+    async def write(self, key: bytes, value: bytes | None) -> None:
         async with Producer(self._client) as producer:
             await (await producer.send(self.topic, value, key=key))

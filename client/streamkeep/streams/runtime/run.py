@@ -5,12 +5,13 @@ consumer group after each recoverable error.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Coroutine
+from contextlib import ExitStack, closing, nullcontext
 from threading import Event
+from typing import Any
 
 from streamkeep.client import Client
-from streamkeep.stop_signals import handling_stop_signals
+from streamkeep.stop_signals import handling_stop_signals, watching_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.metrics import Metrics
@@ -20,6 +21,7 @@ from streamkeep.streams.runtime.directory import Directory
 from streamkeep.streams.runtime.ending import Ending
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.loading import TopicCopy
+from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker, on_loop
@@ -30,6 +32,8 @@ from streamkeep_common.seams.real.disk import RealDisk
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
 _logger = get_logger(__name__)
+
+_Start = Callable[[], Coroutine[Any, Any, None]]
 
 _REJOIN_S = 0.2
 _STOP_CHECK_S = 0.1
@@ -65,41 +69,57 @@ class Run:
         self._stopping = stopping
         self._client = client
         self._tables = {topic: TopicCopy(client, topic, key) for topic, key in graph.global_topics.items()}
+        self._followed: list[TopicCopy] = []
         self._directory = StateDirectory(options, RealDisk(), self._client.clock.now_ms)
         self._async_calls = AsyncCalls()
+        self._was_signalled = False
         self._warned_s = float("-inf")
 
     def run(self, *, to_end: bool) -> None:
         with ExitStack() as resources, closing(self._directory), closing(self._async_calls):
             resources.callback(on_loop, self._client.close)
-            deployment = on_loop(deploy, self._client, self._graph, self._options, to_end=to_end)
-            for table in self._tables.values():
-                resources.callback(on_loop, table.close)
-                if not on_loop(self._load, table):
-                    return
-            self._state.global_tables = {topic: table.rows for topic, table in self._tables.items()}
-            self._state.directory = Directory(deployment, self._client.clock, self._stopping)
-            ending = Ending(self._client, deployment, self._stopping) if to_end else None
-            environment = self._environment(deployment)
-            resources.enter_context(_stopping_on_signals(self._stopping))
-            while not self._stopping.is_set():
-                try:
-                    self._serve(Session(self._client, deployment, environment, self._directory), ending)
-                    if ending is None or ending.wait_for_finish():
-                        return
-                except errors.StreamkeepError as error:
-                    if not (error.retriable or isinstance(error, _ENDS_SESSION)):
-                        raise
-                    _logger.warning(
-                        "'%s' is resuming from its last commit: %s", self._graph.app, error.message
-                    )
-                    on_loop(self._client.clock.sleep, _REJOIN_S)
+            was_signalled = resources.enter_context(watching_stop_signals() if to_end else nullcontext(bool))
+            is_finished = self._run(resources, to_end=to_end)
+        if to_end and not is_finished and (self._was_signalled or was_signalled()):
+            raise errors.StoppedError(f"a signal stopped '{self._graph.app}' before the end of its input")
 
-    async def _load(self, table: TopicCopy) -> bool:
-        """Load a global table, and return False if the application is stopped first. Loading can take long,
-        because it waits for open transactions on the table's topic.
+    def _run(self, resources: ExitStack, *, to_end: bool) -> bool:
+        """Return True if the run has reached the end of its input, and False if it was stopped."""
+        deployment = on_loop(deploy, self._client, self._graph, self._options, to_end=to_end)
+        environment = self._environment(deployment)
+        loads: dict[TopicCopy, _Start] = {table: table.start for table in self._tables.values()}
+        if self._options.address is not None:
+            misplaced = MisplacedKeys(self._client, deployment, environment.misplaced)
+            self._state.misplaced_keys, loads[misplaced.about] = misplaced, misplaced.start
+        for table, start in loads.items():
+            resources.callback(on_loop, table.close)
+            if not on_loop(self._load, start):
+                return False
+        self._followed = list(loads)
+        self._state.global_tables = environment.global_tables
+        self._state.directory = Directory(deployment, self._client.clock, self._stopping)
+        ending = Ending(self._client, deployment, self._stopping) if to_end else None
+        resources.enter_context(handling_stop_signals(self._on_signal))
+        while not self._stopping.is_set():
+            try:
+                has_left = self._serve(
+                    Session(self._client, deployment, environment, self._directory), ending
+                )
+                if has_left and ending is not None and ending.wait_for_finish():
+                    return True
+            except errors.StreamkeepError as error:
+                was_chosen = isinstance(error, errors.UnknownTopicError) and deployment.chosen_topics.forget()
+                if not (was_chosen or error.retriable or isinstance(error, _ENDS_SESSION)):
+                    raise
+                _logger.warning("'%s' is resuming from its last commit: %s", self._graph.app, error.message)
+                on_loop(self._client.clock.sleep, _REJOIN_S)
+        return False
+
+    async def _load(self, start: _Start) -> bool:
+        """Load a copy of a topic, and return False if the application is stopped first. Loading can take
+        long, because it waits for open transactions on the topic.
         """
-        loading = start_task(table.start())
+        loading = start_task(start())
         try:
             while not (loading.done() or self._stopping.is_set()):
                 await asyncio.wait([loading], timeout=_STOP_CHECK_S)
@@ -110,12 +130,16 @@ class Run:
         finally:
             await cancel_and_wait(loading)
 
-    def _serve(self, session: Session, ending: Ending | None) -> None:
+    def _serve(self, session: Session, ending: Ending | None) -> bool:
+        """Process records, and return True if this process has done its part of a bounded run."""
         worker = Worker(session, None if ending is None else ending.ends, self._state)
+        is_done = False
         try:
-            on_loop(session.start)
-            while not (self._stopping.is_set() or (ending is not None and ending.may_leave(worker))):
-                for table in self._tables.values():
+            on_loop(worker.start)
+            while not (
+                self._stopping.is_set() or (is_done := ending is not None and ending.may_leave(worker))
+            ):
+                for table in self._followed:
                     table.check()
                 worker.resend_watermarks()
                 worker.run_once()
@@ -126,13 +150,14 @@ class Run:
         finally:
             worker.close()
             on_loop(session.close)
+        return is_done
 
     def _environment(self, deployment: Deployment) -> Environment:
         return Environment(
             self._options,
             deployment.layout.partitions,
             deployment.layout.topic_partitions,
-            self._state.global_tables,
+            {topic: table.rows for topic, table in self._tables.items()},
             self._client.clock.now_ms,
             self._async_calls.map,
             self._warn_of_skipped,
@@ -147,16 +172,9 @@ class Run:
             self._warned_s = now_s
             _logger.warning("%s (failed records so far: %d)", description, self.metrics.failed)
 
-
-@contextmanager
-def _stopping_on_signals(stopping: Event) -> Iterator[None]:
-    """Install handlers so that the first Ctrl-C or SIGTERM stops the run cleanly and the second interrupts
-    it. Handlers that the program has installed are left in place."""
-
-    def on_signal() -> None:
-        if stopping.is_set():
+    def _on_signal(self) -> None:
+        """Stop cleanly on the first Ctrl-C or SIGTERM, and interrupt the run on the second."""
+        if self._stopping.is_set():
             raise KeyboardInterrupt
-        stopping.set()
-
-    with handling_stop_signals(on_signal):
-        yield
+        self._was_signalled = True
+        self._stopping.set()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import ExitStack
@@ -15,12 +16,14 @@ from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
 from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.session import Session
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownMemberError
+from streamkeep_common.tasks import cancel_and_wait, start_task
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -70,6 +73,7 @@ class Worker:
         self._assigned: set[TopicPartition] = set()
         self._state = state
         self._readiness = Readiness(self.layout, self._now_s())
+        self._loading_joins: dict[str, asyncio.Task[None]] = {}
         self._source_ends: dict[TopicPartition, int] = {}
         self._timed = {
             each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
@@ -77,6 +81,14 @@ class Worker:
         self._turns: deque[Task] = deque()
         self._is_busy = False
         self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
+
+    async def start(self) -> None:
+        """Join the group, and begin to watch the foreign-key joins load."""
+        await self.session.start()
+        loader = JoinLoader(self.session.client, self.session.member, self.layout, self._ends or {})
+        for join in foreign_key_joins(self.layout):
+            self._loading_joins[join.topic] = start_task(loader.wait_for(join))
+            self._readiness.loading_joins.add(join.topic)
 
     def run_once(self) -> None:
         """Run one iteration of the loop: poll, process for a short time, and commit if a commit is due."""
@@ -99,6 +111,9 @@ class Worker:
         self._readiness.is_joining = self.session.member.expects_partitions or not self._assigned.issuperset(
             polled.positions
         )
+        for topic in [topic for topic, loading in self._loading_joins.items() if loading.done()]:
+            self._loading_joins.pop(topic).result()
+            self._readiness.loading_joins.remove(topic)
         self._publish()
         if self._readiness.should_check_members(now_s := self._now_s()):
             members = on_loop(self.session.deployment.registry.members)
@@ -110,6 +125,8 @@ class Worker:
         began_s, commit = self._now_s(), Commit()
         for task in self.tasks.values():
             task.prepare(commit)
+        if (misplaced := self._state.misplaced_keys) is not None and misplaced.has_news:
+            on_loop(misplaced.share)  # Before the commit, which lets queries expect the key.
         if not commit.offsets:
             return
         offsets = on_loop(self.session.commit, commit)
@@ -155,6 +172,7 @@ class Worker:
         self.restoring, self._readiness.is_joining = [], True
         self._keep_tasks(())
         self._state.publish(None)
+        on_loop(cancel_and_wait, *self._loading_joins.values())
 
     def _feed(self, polled: Polled) -> None:
         ends = self._ends or {}

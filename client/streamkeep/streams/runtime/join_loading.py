@@ -1,0 +1,67 @@
+"""Finds out when a foreign-key join has the rows that its tables had at the start.
+
+Those rows pass through tasks of any process, so this follows the group's committed offsets from the tables'
+topics through each internal topic in turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from streamkeep.client import Client
+from streamkeep.consumer.member import Member
+from streamkeep.offsets import confirmed_ends
+from streamkeep.streams.engine.foreign_keys import Results
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError
+
+_POLL_S = 0.1
+
+
+def foreign_key_joins(layout: Layout) -> list[Step]:
+    """Return the steps that store the results of foreign-key joins."""
+    return [step for step in layout.graph.steps if step.operator is Results]
+
+
+class JoinLoader:
+    """`bounds` are the offsets at which a bounded run stops reading its sources."""
+
+    def __init__(
+        self, client: Client, member: Member, layout: Layout, bounds: Mapping[TopicPartition, int]
+    ) -> None:
+        self._client = client
+        self._member = member
+        self._layout = layout
+        self._bounds = bounds
+
+    async def wait_for(self, join: Step) -> None:
+        feeding = set(join.upstream())
+        steps = [each for each in self._layout.graph.steps if each in feeding]
+        tables = [each for each in steps if each.role is Role.SOURCE and each.is_table]
+        for stage in (tables, *([each] for each in steps if each.role is Role.RECEIVE)):
+            await self._wait_until_processed(stage)
+
+    async def _wait_until_processed(self, readers: Sequence[Step]) -> None:
+        """Wait until the group has committed all that the topics of these steps hold now."""
+        counts = {each.topic: self._layout.topic_partitions[each.topic] for each in readers}
+        partitions = [TopicPartition(topic, each) for topic, count in counts.items() for each in range(count)]
+        ends = None
+        while True:
+            try:
+                if ends is None:
+                    ends = await confirmed_ends(self._client, partitions)
+                    ends = {each: self._bounds.get(each, end) for each, end in ends.items()}
+                committed = await self._member.committed(ends)
+                ends = {
+                    each: ends[each]
+                    for each, at in committed.items()
+                    if (at.offset if at else 0) < ends[each]
+                }
+                if not ends:
+                    return
+            except StreamkeepError as error:
+                if not error.retriable:
+                    raise
+            await self._client.clock.sleep(_POLL_S)

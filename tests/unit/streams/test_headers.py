@@ -1,0 +1,76 @@
+"""The headers of results: those that a step sets, and the column types that a new value must not inherit."""
+
+import pytest
+
+from streamkeep.streams import App
+
+TYPES = ("streamkeep.types", b"n=integer")
+TRACE = ("trace", b"1")
+
+
+async def same_later(value):
+    return value
+
+
+def first(left, _right):
+    return left
+
+
+NEW_VALUES = {
+    "map": lambda app, rows: rows.changes().map(dict),
+    "flat_map": lambda app, rows: rows.changes().flat_map(lambda value: [value]),
+    "map_async": lambda app, rows: rows.changes().map_async(same_later),
+    "map_batches": lambda app, rows: rows.changes().map_batches(list),
+    "records": lambda app, rows: rows.changes().records(),
+    "table map": lambda app, rows: rows.map(dict),
+    "table join": lambda app, rows: rows.left_join(app.table("other", key=str, value=dict), first),
+    "foreign key": lambda app, rows: rows.left_join(app.table("other", key=str, value=dict), first, on=str),
+    "lookup": lambda app, rows: rows.changes().left_join(app.table("other", key=str, value=dict), first),
+    "global lookup": lambda app, rows: rows.changes().left_join(
+        app.table("other", key=str, value=dict, everywhere=True), first
+    ),
+    "stream join": lambda app, rows: rows.changes().outer_join(
+        app.stream("other", key=str, value=dict), first, within="1s"
+    ),
+}
+SAME_VALUES = {
+    "copy": lambda app, rows: rows,
+    "table filter": lambda app, rows: rows.filter(bool),
+    "peek": lambda app, rows: rows.changes().peek(bool).filter(bool),
+    "branch": lambda app, rows: rows.changes().branch(bool)[0],
+    "repartition": lambda app, rows: rows.changes().key_by(str).in_order(),
+}
+
+
+@pytest.mark.parametrize("step", NEW_VALUES | SAME_VALUES)
+def test_only_an_unchanged_value_keeps_the_column_types_of_its_input(step):
+    app = App("a")
+    (NEW_VALUES | SAME_VALUES)[step](app, app.table("in", key=str, value=dict)).to("out")
+    with app.test() as test:
+        test.send("in", {"n": 1}, key="k", headers=[TYPES, TRACE])
+        test.end()
+        (result,) = test.records("out")
+    assert result.headers == ((TRACE,) if step in NEW_VALUES else (TYPES, TRACE))
+
+
+def test_a_step_sets_the_headers_of_rows_and_deletions():
+    app = App("a")
+    rows = app.table("in", key=str, value=dict).map(dict)
+    marked = rows.with_headers(lambda row: [*row.headers, TYPES] if row.value else {"deleted": row.key})
+    marked.to("out")
+    with app.test() as test:
+        test.send("in", {"n": 1}, key="k", headers=[TRACE])
+        assert marked.get("k") == {"n": 1}
+        test.send("in", None, key="k")
+        assert [each.headers for each in test.records("out")] == [(TRACE, TYPES), (("deleted", b"k"),)]
+
+
+def test_invalid_headers_fail_only_their_record():
+    app = App("a", errors="dead")
+    app.stream("in", value=str).with_headers(lambda record: {"n": {"good": "1", "bad": 1}[record.value]}).to(
+        "out"
+    )
+    with app.test() as test:
+        for value in ("bad", "good", "unknown"):
+            test.send("in", value)
+        assert (test.read("out"), test.read("dead")) == ([(None, "good")], [(None, "bad"), (None, "unknown")])
