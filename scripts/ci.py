@@ -39,6 +39,7 @@ POSTGRES_TESTS = " ".join(
     f"tests/connectors/postgres/test_{name}.py"
     for name in ("kills", "rows", "types", "snapshots", "slots", "advice", "drift", "verify")
 )
+DJANGO_TEST = "tests/connectors/test_django.py"
 STEPS = (
     Step("install", ".ci/install", is_essential=True),
     Step("check", "make check", is_essential=True),
@@ -54,7 +55,7 @@ STEPS = (
     ),
     Step("processes", f"{PYTEST} -n auto -m 'slow and not virtual_time'", ("fast",)),
     # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
-    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS}", ("processes",)),
+    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS} {DJANGO_TEST}", ("processes",)),
     Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),
     Step("kafka-tools", "make kafka-tools", ("bucket",)),
     Step("benchmarks", "make trial NAME=benchmarks", ("kafka-tools",)),

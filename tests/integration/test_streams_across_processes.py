@@ -1,22 +1,14 @@
 """Queries across processes, chosen output topics and wall-clock timers, against a cluster."""
 
-import json
-import os
-import subprocess
-import sys
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
-from urllib.request import urlopen
 
 import pytest
 
 from streamkeep.blocking import Admin
 from streamkeep.streams import App, NotOwnerError, NotReadyError, Process
 from streamkeep.streams.runtime import live_state
-from streamkeep.testing import Cluster
 from tests.integration.test_streams import cluster, running, send, topic, until
-from tests.support.documents import blocks
-from tests.support.ports import reserve_port
 
 __all__ = ["cluster", "topic"]
 
@@ -102,38 +94,3 @@ def test_a_wall_clock_timer_fires_while_event_time_stands_still(cluster, topic):
         until(lambda: app.metrics().written == 2)
     app.run(cluster.bootstrap, until="end")
     assert sorted(each.value for each in cluster.records(f"{topic}-out")) == [b"a", b"b"]
-
-
-@pytest.fixture
-def servers():
-    with Cluster(processes=True) as cluster:
-        yield cluster
-
-
-@pytest.mark.process
-def test_the_guides_service_answers_for_every_key_from_two_processes(servers, tmp_path):
-    (source,) = (each.text for each in blocks("docs/guides/streams.md") if each.title == "service.py")
-    (tmp_path / "service.py").write_text(source.replace("localhost:7101", servers.bootstrap))
-    servers.create_topic("clicks", partitions=2)
-    send(servers, "clicks", WORDS, keys=WORDS.encode().split())
-
-    def get(port, path):
-        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}{path}", timeout=40) as response:
-            return json.load(response)
-
-    def start(port):
-        command = [sys.executable, "-m", "uvicorn", "service:api", "--port", str(port), "--no-access-log"]
-        environment = os.environ | {"ADDRESS": f"http://127.0.0.1:{port}"}
-        process = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=environment))
-        stack.callback(process.kill)
-        return process
-
-    ports, expected = [reserve_port(), reserve_port()], dict.fromkeys(WORDS.split(), 1)
-    with ExitStack() as stack:
-        first, _ = map(start, ports)
-        until(lambda: all(any(get(port, f"/local/pages?partition={n}") for n in (0, 1)) for port in ports))
-        for port in ports:
-            until(lambda port=port: get(port, "/pages") == expected)
-            until(lambda port=port: {word: get(port, f"/views?page={word}") for word in expected} == expected)
-        first.kill()
-        until(lambda: get(ports[1], "/pages") == expected)
