@@ -1,0 +1,93 @@
+"""The Helm chart's jobs, from rendered values, against real servers."""
+
+import os
+
+import pytest
+
+from streamkeep import Password
+from streamkeep.security import VARIABLES, ClientSecurity
+from streamkeep.testing import Cluster as SecuredCluster
+from streamkeep_chart.connection import connect
+from streamkeep_chart.guards import check_removals
+from streamkeep_chart.plan import JobError
+from streamkeep_chart.provision import provision
+from tests.support.processes.cluster import Cluster
+from tests.unit.deploy.chart import SWITCHES, MemoryNamespace, plan_of, release
+
+pytestmark = pytest.mark.process
+
+ONE_OF_EACH = {"coordinators": {"count": 1}, "brokers": {"count": 1}}
+
+
+@pytest.fixture(scope="module")
+def environment():
+    with SecuredCluster(secure=True) as cluster:
+        login = {VARIABLES[name]: text for name, text in ClientSecurity(cluster.tls).options().items()}
+        yield {**os.environ, **login, "STREAMKEEP_BOOTSTRAP": cluster.bootstrap}
+
+
+async def test_declared_things_are_created_and_stay_when_the_values_drop_them(environment, tmp_path):
+    (tmp_path / "0").write_text("secret")
+    values = {
+        **ONE_OF_EACH,
+        "mirror": {**SWITCHES["mirror"]["mirror"], "operator": True},
+        "tier": {"enabled": True, "url": (tmp_path / "bucket").as_uri()},
+        "topics": [{"name": "a.b", "partitions": 2, "settings": {"retention_ms": 2**33, "tier": True}}],
+        "users": [{"name": "till"}],
+        "acls": [{"principal": "User:till", "operations": ["read"], "topics": ["-a"], "deny": True, "host": "::1"}],
+        "quotas": [{"clientId": "c", "produce": 2**30, "fetch": "1MiB"}],
+    }
+    (tmp_path / "bucket").mkdir()
+    await provision(plan_of(values), environment, tmp_path)
+    await provision(plan_of({**ONE_OF_EACH, "tier": values["tier"]}), environment, tmp_path)
+
+    async with connect(environment) as admin:
+        topic = await admin.describe_topic("a.b")
+        assert len(topic.partitions) == 2
+        assert {("retention_ms", str(2**33)), ("tier", "on")} <= {(it.name, it.value) for it in topic.settings}
+        assert "till" in await admin.list_users()
+        assert {"User:till", "User:mirror"} <= {each.principal for each in await admin.list_acls()}
+        (quota,) = await admin.list_quotas()
+        assert (quota.client_id, quota.produce_bytes_per_s, quota.fetch_bytes_per_s) == ("c", 2**30, 2**20)
+
+
+async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothing_else(environment, tmp_path):
+    async def apply(password, topics=(), **options):
+        (tmp_path / "0").write_text(password)
+        values = {**ONE_OF_EACH, "users": [{"name": "ana", **options}], "topics": list(topics)}
+        await provision(plan_of(values), environment, tmp_path)
+
+    async def principal(password):
+        async with connect(environment, Password("ana", password)) as admin:
+            return (await admin.who_am_i()).principal
+
+    await apply("first")
+    await apply("first")
+    with pytest.raises(JobError, match="updatePassword"):
+        await apply("second", topics=[{"name": "anyway"}])
+    assert await principal("first") == "User:ana"
+    async with connect(environment) as admin:
+        await admin.describe_topic("anyway")
+    await apply("second", updatePassword=True)
+    assert await principal("second") == "User:ana"
+
+
+async def test_a_broker_is_removed_only_when_the_cluster_says_that_it_is_empty(tmp_path):
+    installed = MemoryNamespace(release({"coordinators": {"count": 1}, "brokers": {"count": 2}}))
+    plan = plan_of(ONE_OF_EACH)
+    async with Cluster(tmp_path, brokers=2) as cluster:
+        environment = {**os.environ, "STREAMKEEP_BOOTSTRAP": cluster.bootstrap}
+        async with connect(environment) as admin:
+            await admin.create_topic("both", replication_factor=2)
+            with pytest.raises(JobError, match="broker drain 2"):
+                await check_removals(plan, installed, environment)
+            with pytest.raises(JobError, match="broker 2 has replicas but no pod"):
+                await provision(plan, environment, tmp_path)
+            assert not any(each.draining for each in (await admin.describe_cluster()).brokers)
+
+            await admin.delete_topic("both")
+            await check_removals(plan, installed, environment)
+            assert [each.draining for each in (await admin.describe_cluster()).brokers] == [False, True]
+            await cluster.brokers[2].stop()
+            await provision(plan, environment, tmp_path)
+            assert list(await admin.broker_addresses()) == [1]

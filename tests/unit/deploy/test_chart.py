@@ -1,0 +1,255 @@
+"""What can be known of the Helm chart without a cluster."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import kubernetes_validate
+import pytest
+import yaml
+
+from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, BrokerSettings, CoordinatorSettings
+from streamkeep_common.settings.load import load
+from tests.support.documents import blocks
+from tests.unit.deploy.chart import CHART, NAME, SWITCHES, helm, named, plan_of, pod_of, release
+from tests.unit.deploy.manifests import image_environment, of_kind
+
+CUSTOM_KINDS = ("Issuer", "Certificate", "PodMonitor", "PrometheusRule")
+SERVERS = {"broker": (BROKER_SETTINGS, BrokerSettings), "coordinator": (COORDINATOR_SETTINGS, CoordinatorSettings)}
+EVERYTHING = {
+    key: value
+    for name in ("racks", "load-balancers", "registry", "console", "connect", "mirror", "backup", "monitoring")
+    for key, value in SWITCHES[name].items()
+}
+
+
+@pytest.fixture(params=SWITCHES)
+def values(request):
+    return SWITCHES[request.param]
+
+
+def settings_of(resources, role, number, folder):
+    """As the server in that pod loads them."""
+    for key, text in named(resources, "ConfigMap", f"{NAME}-addresses")["data"].items():
+        (folder / key).write_text(text)
+    (folder / "zone").write_text("a")
+    (container,) = pod_of(named(resources, "StatefulSet", f"{NAME}-{role}"))["spec"]["containers"]
+    environment = image_environment() | {
+        each["name"]: each.get("value", str(number))
+        .replace("/addresses/$(POD_NAME)", f"{folder}/{NAME}-{role}-{number}")
+        .replace("/zone/name", f"{folder}/zone")
+        for each in container["env"]
+    }
+    table, kind = SERVERS[role]
+    return kind.of(load(table, environment=environment, flags={}).texts)
+
+
+def test_each_switch_passes_lint_and_gives_resources_that_kubernetes_takes(values):
+    done = helm("lint", "--strict", CHART, values=values)
+    assert done.returncode == 0, done.stdout
+    for resource in release(values):
+        if resource["kind"] not in CUSTOM_KINDS and json.dumps(resource) not in VALIDATED:
+            kubernetes_validate.validate(resource, "1.34", strict=True)
+            VALIDATED.add(json.dumps(resource))
+
+
+VALIDATED = set()
+"""Most resources are the same for every switch, and validating one is slow."""
+
+
+def test_every_advertised_address_has_a_service_an_open_port_and_a_certificate(values, tmp_path):
+    resources, plan = release(values), plan_of(values)
+    names = {each.role: each.required + plan.outside_names * bool(plan.outside_secret) for each in plan.certificates}
+    policies = {each["metadata"]["name"]: each["spec"]["ingress"] for each in of_kind(resources, "NetworkPolicy")}
+    for role, count in (("coordinator", plan.coordinators), ("broker", plan.brokers)):
+        for number in range(1, count + 1):
+            pod = f"{NAME}-{role}-{number}"
+            for listener in settings_of(resources, role, number, tmp_path).all_listeners:
+                host, _, port = listener.advertised.rpartition(":")
+                is_outside = listener.name.endswith("outside")
+                assert is_outside or host == f"{pod}.web.svc"
+                assert not names or host in names[role]
+                service = named(resources, "Service", pod + "-outside" * is_outside)["spec"]
+                assert service["selector"] == {"statefulset.kubernetes.io/pod-name": pod}
+                assert "clusterIP" not in service
+                routes = {int(port): int(listener.listen.rpartition(":")[2])}
+                if listener.record_port:
+                    routes[listener.advertised_record_port or listener.record_port] = listener.record_port
+                assert routes.items() <= {(it.get("nodePort", it["port"]), it["port"]) for it in service["ports"]}
+                allowed = {it["port"] for rule in policies.get(f"{NAME}-{role}", ()) for it in rule["ports"]}
+                assert not policies or set(routes.values()) <= allowed
+
+
+def test_a_broker_without_a_service_does_not_start(tmp_path):
+    with pytest.raises(Exception, match=r"ADVERTISED_FILE.*cannot be read"):
+        settings_of(release({}), "broker", 4, tmp_path)
+
+
+def test_pods_mount_only_what_the_release_or_its_values_provide(values):
+    resources, plan = release(values), plan_of(values)
+    made = {(each["kind"], each["metadata"]["name"]) for each in resources}
+    secrets = {each.secret for each in plan.certificates}
+    if plan.trust.startswith("certManager"):
+        assert secrets <= {each["spec"]["secretName"] for each in of_kind(resources, "Certificate")}
+    for pod in filter(None, map(pod_of, resources)):
+        spec = pod["spec"]
+        assert "serviceAccountName" not in spec or ("ServiceAccount", spec["serviceAccountName"]) in made
+        for volume in spec["volumes"]:
+            assert "configMap" not in volume or ("ConfigMap", volume["configMap"]["name"]) in made
+            if secret := volume.get("secret", {}).get("secretName"):
+                assert secret in secrets or f'"{secret}"' in json.dumps(values)
+
+
+def test_releases_share_no_name_and_select_only_their_own_pods():
+    long = "a" * 52
+    places = [("shop", "web"), ("depot", "web"), ("shop", "staging"), (f"{long}1", "web"), (f"{long}2", "web")]
+    releases = [release(EVERYTHING, *each) for each in places]
+    names = [(it["kind"], it["metadata"].get("namespace"), it["metadata"]["name"]) for each in releases for it in each]
+    assert len(set(names)) == len(names)
+    limits = {"Service": 63, "Job": 63, "StatefulSet": 52, "CronJob": 52}
+    assert all(len(name) <= limits.get(kind, 253) for kind, _, name in names)
+    for (name, namespace), resources in zip(places, releases, strict=True):
+        (binding,) = of_kind(resources, "ClusterRoleBinding")
+        assert [each["namespace"] for each in binding["subjects"]] == [namespace]
+        for resource in resources:
+            spec = resource.get("spec", {})
+            if selector := spec.get("selector") or spec.get("podSelector"):
+                labels = selector.get("matchLabels", selector)
+                assert labels.get("app.kubernetes.io/instance") == name or "pod-name" in next(iter(labels))
+
+
+def test_only_racks_need_a_cluster_administrator(values):
+    assert all("namespace" in each["metadata"] for each in release(values)) == (values is not SWITCHES["racks"])
+
+
+def test_rendering_again_changes_nothing_and_makes_no_secret():
+    values = EVERYTHING | SWITCHES["declared"]
+    first, second = (helm("template", "shop", CHART, values=values).stdout for _ in range(2))
+    assert first == second
+    assert not of_kind(release(values), "Secret")
+
+
+def test_another_number_of_brokers_restarts_no_server_but_runs_a_new_job():
+    three, four = (release(SWITCHES["load-balancers"] | {"brokers": {"count": count}}) for count in (3, 4))
+    assert [pod_of(each) for each in of_kind(three, "StatefulSet")] == [
+        pod_of(each) for each in of_kind(four, "StatefulSet")
+    ]
+    jobs = [{each["metadata"]["name"] for each in of_kind(resources, "Job")} for resources in (three, four)]
+    assert jobs[0] & jobs[1] == {f"{NAME}-prepare"}
+
+
+def test_settings_keep_their_values_through_yaml_and_replace_the_defaults(tmp_path):
+    given = {"max_in_flight_bytes": 2**33, "kafka_auto_create_topics": True, "stop_catch_up_ms": 0}
+    settings = settings_of(release({"brokers": {"settings": given}}), "broker", 1, tmp_path)
+    assert (settings.max_in_flight_bytes, settings.stop_catch_up_ms) == (2**33, 0)
+    assert settings.kafka_auto_create_topics == "on"
+
+
+def test_pod_options_reach_every_pod_and_a_workload_can_override_them():
+    shared = {"nodeSelector": {"pool": "a", "disk": "ssd"}, "env": [{"name": "TZ", "value": "UTC"}]}
+    image = {"repository": "example.com/s", "digest": f"sha256:{'0' * 64}", "pullSecrets": ["pull"]}
+    values = EVERYTHING | {"pods": shared, "image": image, "coordinators": {"pod": {"nodeSelector": {"pool": "b"}}}}
+    for pod in filter(None, map(pod_of, release(values))):
+        is_coordinator = pod["metadata"]["labels"]["app.kubernetes.io/component"] == "coordinator"
+        assert pod["spec"]["nodeSelector"] == {"pool": "b" if is_coordinator else "a", "disk": "ssd"}
+        assert pod["spec"]["imagePullSecrets"] == [{"name": "pull"}]
+        assert pod["spec"]["containers"][0]["env"][-1] == {"name": "TZ", "value": "UTC"}
+        for container in pod["spec"]["containers"] + pod["spec"].get("initContainers", []):
+            assert container["image"] == f"example.com/s@{image['digest']}"
+
+
+def test_the_chart_can_be_a_dependency_twice(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts" / "streamkeep")
+    needs = [
+        {"name": "streamkeep", "version": ">=0.0.0-0", "condition": "streamkeep.enabled"},
+        {"name": "streamkeep", "version": ">=0.0.0-0", "alias": "audit"},
+    ]
+    chart = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": needs}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(chart))
+    values = {"global": {"team": "a"}, "streamkeep": {"enabled": True}, "audit": SWITCHES["dev"]}
+    servers = of_kind(release(values, chart=tmp_path), "StatefulSet")
+    assert {each["metadata"]["name"]: each["spec"]["replicas"] for each in servers} == {
+        "shop-streamkeep-broker": 3,
+        "shop-streamkeep-coordinator": 3,
+        "shop-audit-broker": 1,
+        "shop-audit-coordinator": 1,
+    }
+    assert len({json.dumps(each["spec"]["selector"]) for each in servers}) == 4
+
+
+@pytest.mark.parametrize(
+    ("values", "named_in_error"),
+    [
+        ({"broker": {"count": 4}}, "broker"),
+        ({"brokers": {"replicas": 4}}, "replicas"),
+        ({"brokers": {"count": 0}}, "count"),
+        ({"brokers": {"count": None}}, "count"),
+        ({"coordinators": {"count": 2}}, "count"),
+        ({"brokers": {"storage": {"size": "10GB"}}}, "size"),
+        ({"brokers": {"settings": {"max_inflight_bytes": 1}}}, "max_inflight_bytes"),
+        ({"brokers": {"settings": {"advertised": "a:1"}}}, "advertised"),
+        ({"brokers": {"resources": {"limits": {"memroy": "1Gi"}}}}, "memroy"),
+        ({"security": {"enabled": "false"}}, "enabled"),
+        ({"pods": {"nodeselector": {}}}, "nodeselector"),
+        ({"topics": [{"name": "a", "settings": {"retention.ms": 1}}]}, "retention.ms"),
+        ({"topics": [{"name": "a"}, {"name": "a"}]}, "twice"),
+        ({"topics": [{"name": "a", "replicationFactor": 4}]}, "brokers.count"),
+        ({"users": [{"name": "a", "password": "b"}]}, "password"),
+        ({"users": [{"name": "A_b"}]}, "passwordSecret"),
+        ({"acls": [{"principal": "shop", "role": "reader"}]}, "principal"),
+        ({"acls": [{"principal": "User:shop", "role": "raeder"}]}, "role"),
+        ({"security": {"enabled": False}, "users": [{"name": "a"}]}, "security.enabled"),
+        ({"certificates": {"secrets": {"broker": "mine"}}}, "existing"),
+        ({"outside": {"enabled": True}}, "outside.host"),
+        ({"outside": {"enabled": True, "host": "b-{index}.example.com"}}, "host"),
+        ({"outside": {"enabled": True, "host": "b-{id}.example.com"}}, "own load balancer"),
+        ({"backup": {"enabled": True}}, "tier.enabled"),
+        ({"mirror": {"enabled": True}}, "mirror.link"),
+        ({"monitoring": {"enabled": True, "alerts": {"StreamkeepNope": {"for": "1m"}}}}, "StreamkeepNope"),
+        ({"fullnameOverride": "1shop"}, "fullnameOverride"),
+    ],
+)
+def test_a_mistake_in_the_values_is_refused(values, named_in_error):
+    done = helm("template", "shop", CHART, values=values)
+    assert done.returncode and named_in_error in done.stderr, done.stderr
+
+
+def test_alerts_and_the_dashboard_see_only_their_own_release():
+    changes = {"StreamkeepClusterUneven": {"enabled": False}, "StreamkeepDiskFull": {"for": "7m"}}
+    resources = release({"monitoring": {**SWITCHES["monitoring"]["monitoring"], "alerts": changes}})
+    (rules,) = of_kind(resources, "PrometheusRule")
+    alerts = {rule["alert"]: rule for group in rules["spec"]["groups"] for rule in group["rules"]}
+    assert "StreamkeepClusterUneven" not in alerts and alerts["StreamkeepDiskFull"]["for"] == "7m"
+    (text,) = named(resources, "ConfigMap", f"{NAME}-dashboard")["data"].values()
+    panels = [target for panel in json.loads(text)["panels"] for target in panel.get("targets", ())]
+    assert "$namespace" not in text
+    for each in (*alerts.values(), *panels):
+        selectors = re.findall(r"\b(?:streamkeep_\w+|up)\b(\{[^}]*\})?", each["expr"])
+        assert selectors and all(f'job="web/{NAME}"' in it for it in selectors), each["expr"]
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
+def test_a_release_that_is_down_is_reported_although_its_neighbor_runs(tmp_path):
+    (rules,) = of_kind(release(SWITCHES["monitoring"]), "PrometheusRule")
+    (tmp_path / "rules.yaml").write_text(yaml.safe_dump(rules["spec"]))
+    firing = 'count(ALERTS{alertname="StreamkeepClusterDown", alertstate="firing"})'
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": [{"series": f'streamkeep_active{{namespace="web", job="web/{job}"}}', "values": "1x5"}],
+            "promql_expr_test": [{"expr": firing, "eval_time": "4m", "exp_samples": expected}],
+        }
+        for job, expected in ((NAME, []), ("depot-streamkeep", [{"labels": "{}", "value": 1}]))
+    ]
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": tests}))
+    command = ["promtool", "test", "rules", "test.yaml"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_guides_examples_are_valid_values():
+    examples = [block.text for block in blocks("deploy/README.md") if block.kind == "yaml"]
+    assert examples
+    for text in examples:
+        release(yaml.safe_load(text))
