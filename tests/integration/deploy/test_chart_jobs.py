@@ -34,7 +34,9 @@ async def test_declared_things_are_created_and_stay_when_the_values_drop_them(en
         "tier": {"enabled": True, "url": (tmp_path / "bucket").as_uri()},
         "topics": [{"name": "a.b", "partitions": 2, "settings": {"retention_ms": 2**33, "tier": True}}],
         "users": [{"name": "till"}],
-        "acls": [{"principal": "User:till", "operations": ["read"], "topics": ["-a"], "deny": True, "host": "::1"}],
+        "acls": [
+            {"principal": "User:till", "operations": ["read"], "topics": ["-a"], "deny": True, "host": "::1"}
+        ],
         "quotas": [{"clientId": "c", "produce": 2**30, "fetch": "1MiB"}],
     }
     (tmp_path / "bucket").mkdir()
@@ -44,7 +46,9 @@ async def test_declared_things_are_created_and_stay_when_the_values_drop_them(en
     async with connect(environment) as admin:
         topic = await admin.describe_topic("a.b")
         assert len(topic.partitions) == 2
-        assert {("retention_ms", str(2**33)), ("tier", "on")} <= {(it.name, it.value) for it in topic.settings}
+        assert {("retention_ms", str(2**33)), ("tier", "on")} <= {
+            (it.name, it.value) for it in topic.settings
+        }
         assert "till" in await admin.list_users()
         assert {"User:till", "User:mirror"} <= {each.principal for each in await admin.list_acls()}
         (quota,) = await admin.list_quotas()

@@ -42,11 +42,15 @@ SWITCHES = {
     "own-issuer": {"certificates": {"source": "certManager", "issuerRef": {"name": "corporate"}}},
     "existing": {"certificates": {"source": "existing", "secrets": {"broker": "mine"}}},
     "service-accounts": {
-        "security": {"oidc": {"issuer": "https://kubernetes.default.svc.cluster.local", "serviceAccounts": True}}
+        "security": {
+            "oidc": {"issuer": "https://kubernetes.default.svc.cluster.local", "serviceAccounts": True}
+        }
     },
     "openshift": {"openShift": True},
     "registry": {"registry": {"enabled": True}},
-    "console": {"console": {"enabled": True, "url": "https://console.example.com", "ingress": {"enabled": True}}},
+    "console": {
+        "console": {"enabled": True, "url": "https://console.example.com", "ingress": {"enabled": True}}
+    },
     "connect": {"connect": {"enabled": True, "secret": "connect-secrets"}},
     "mirror": {
         "mirror": {
@@ -75,7 +79,9 @@ def helm(*arguments, values=None):
     if program is None:
         pytest.skip("needs helm on the PATH")
     command = [program, *arguments, "--kube-version=1.34.0", "--values=-"]
-    return subprocess.run(command, input=json.dumps(values or {}), capture_output=True, text=True, check=False)
+    return subprocess.run(
+        command, input=json.dumps(values or {}), capture_output=True, text=True, check=False
+    )
 
 
 def release(values, name="shop", namespace="web", chart=CHART):
@@ -108,7 +114,9 @@ class MemoryNamespace:
     """Stands in for the API server. It starts with a release's Services."""
 
     def __init__(self, installed=()):
-        self.objects = {("services", each["metadata"]["name"]): each for each in of_kind(installed, "Service")}
+        self.objects = {
+            ("services", each["metadata"]["name"]): each for each in of_kind(installed, "Service")
+        }
         self.calls = set()
 
     def get(self, kind, name):

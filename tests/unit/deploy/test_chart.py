@@ -9,17 +9,34 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, BrokerSettings, CoordinatorSettings
+from streamkeep_common.settings import (
+    BROKER_SETTINGS,
+    COORDINATOR_SETTINGS,
+    BrokerSettings,
+    CoordinatorSettings,
+)
 from streamkeep_common.settings.load import load
 from tests.support.documents import blocks
 from tests.unit.deploy.chart import CHART, NAME, SWITCHES, helm, named, plan_of, pod_of, release
 from tests.unit.deploy.manifests import image_environment, of_kind
 
 CUSTOM_KINDS = ("Issuer", "Certificate", "PodMonitor", "PrometheusRule")
-SERVERS = {"broker": (BROKER_SETTINGS, BrokerSettings), "coordinator": (COORDINATOR_SETTINGS, CoordinatorSettings)}
+SERVERS = {
+    "broker": (BROKER_SETTINGS, BrokerSettings),
+    "coordinator": (COORDINATOR_SETTINGS, CoordinatorSettings),
+}
 EVERYTHING = {
     key: value
-    for name in ("racks", "load-balancers", "registry", "console", "connect", "mirror", "backup", "monitoring")
+    for name in (
+        "racks",
+        "load-balancers",
+        "registry",
+        "console",
+        "connect",
+        "mirror",
+        "backup",
+        "monitoring",
+    )
     for key, value in SWITCHES[name].items()
 }
 
@@ -60,8 +77,13 @@ VALIDATED = set()
 
 def test_every_advertised_address_has_a_service_an_open_port_and_a_certificate(values, tmp_path):
     resources, plan = release(values), plan_of(values)
-    names = {each.role: each.required + plan.outside_names * bool(plan.outside_secret) for each in plan.certificates}
-    policies = {each["metadata"]["name"]: each["spec"]["ingress"] for each in of_kind(resources, "NetworkPolicy")}
+    names = {
+        each.role: each.required + plan.outside_names * bool(plan.outside_secret)
+        for each in plan.certificates
+    }
+    policies = {
+        each["metadata"]["name"]: each["spec"]["ingress"] for each in of_kind(resources, "NetworkPolicy")
+    }
     for role, count in (("coordinator", plan.coordinators), ("broker", plan.brokers)):
         for number in range(1, count + 1):
             pod = f"{NAME}-{role}-{number}"
@@ -76,7 +98,9 @@ def test_every_advertised_address_has_a_service_an_open_port_and_a_certificate(v
                 routes = {int(port): int(listener.listen.rpartition(":")[2])}
                 if listener.record_port:
                     routes[listener.advertised_record_port or listener.record_port] = listener.record_port
-                assert routes.items() <= {(it.get("nodePort", it["port"]), it["port"]) for it in service["ports"]}
+                assert routes.items() <= {
+                    (it.get("nodePort", it["port"]), it["port"]) for it in service["ports"]
+                }
                 allowed = {it["port"] for rule in policies.get(f"{NAME}-{role}", ()) for it in rule["ports"]}
                 assert not policies or set(routes.values()) <= allowed
 
@@ -103,9 +127,19 @@ def test_pods_mount_only_what_the_release_or_its_values_provide(values):
 
 def test_releases_share_no_name_and_select_only_their_own_pods():
     long = "a" * 52
-    places = [("shop", "web"), ("depot", "web"), ("shop", "staging"), (f"{long}1", "web"), (f"{long}2", "web")]
+    places = [
+        ("shop", "web"),
+        ("depot", "web"),
+        ("shop", "staging"),
+        (f"{long}1", "web"),
+        (f"{long}2", "web"),
+    ]
     releases = [release(EVERYTHING, *each) for each in places]
-    names = [(it["kind"], it["metadata"].get("namespace"), it["metadata"]["name"]) for each in releases for it in each]
+    names = [
+        (it["kind"], it["metadata"].get("namespace"), it["metadata"]["name"])
+        for each in releases
+        for it in each
+    ]
     assert len(set(names)) == len(names)
     limits = {"Service": 63, "Job": 63, "StatefulSet": 52, "CronJob": 52}
     assert all(len(name) <= limits.get(kind, 253) for kind, _, name in names)
@@ -120,7 +154,9 @@ def test_releases_share_no_name_and_select_only_their_own_pods():
 
 
 def test_only_racks_need_a_cluster_administrator(values):
-    assert all("namespace" in each["metadata"] for each in release(values)) == (values is not SWITCHES["racks"])
+    assert all("namespace" in each["metadata"] for each in release(values)) == (
+        values is not SWITCHES["racks"]
+    )
 
 
 def test_rendering_again_changes_nothing_and_makes_no_secret():
@@ -149,7 +185,11 @@ def test_settings_keep_their_values_through_yaml_and_replace_the_defaults(tmp_pa
 def test_pod_options_reach_every_pod_and_a_workload_can_override_them():
     shared = {"nodeSelector": {"pool": "a", "disk": "ssd"}, "env": [{"name": "TZ", "value": "UTC"}]}
     image = {"repository": "example.com/s", "digest": f"sha256:{'0' * 64}", "pullSecrets": ["pull"]}
-    values = EVERYTHING | {"pods": shared, "image": image, "coordinators": {"pod": {"nodeSelector": {"pool": "b"}}}}
+    values = EVERYTHING | {
+        "pods": shared,
+        "image": image,
+        "coordinators": {"pod": {"nodeSelector": {"pool": "b"}}},
+    }
     for pod in filter(None, map(pod_of, release(values))):
         is_coordinator = pod["metadata"]["labels"]["app.kubernetes.io/component"] == "coordinator"
         assert pod["spec"]["nodeSelector"] == {"pool": "b" if is_coordinator else "a", "disk": "ssd"}
@@ -237,7 +277,9 @@ def test_a_release_that_is_down_is_reported_although_its_neighbor_runs(tmp_path)
     tests = [
         {
             "interval": "1m",
-            "input_series": [{"series": f'streamkeep_active{{namespace="web", job="web/{job}"}}', "values": "1x5"}],
+            "input_series": [
+                {"series": f'streamkeep_active{{namespace="web", job="web/{job}"}}', "values": "1x5"}
+            ],
             "promql_expr_test": [{"expr": firing, "eval_time": "4m", "exp_samples": expected}],
         }
         for job, expected in ((NAME, []), ("depot-streamkeep", [{"labels": "{}", "value": 1}]))

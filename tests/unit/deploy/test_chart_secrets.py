@@ -42,7 +42,12 @@ def verify(namespace, name, days=0):
 
 
 def test_a_strict_client_accepts_a_broker_by_each_of_its_names(namespace):
-    for name in ("streamkeep", f"{NAME}-kafka", f"{NAME}-broker-3.web.svc", f"{NAME}-kafka.web.svc.cluster.local"):
+    for name in (
+        "streamkeep",
+        f"{NAME}-kafka",
+        f"{NAME}-broker-3.web.svc",
+        f"{NAME}-kafka.web.svc.cluster.local",
+    ):
         verify(namespace, x509.DNSName(name))
     verify(namespace, x509.IPAddress(ip_address("192.0.2.1")))
 
@@ -99,7 +104,9 @@ def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
     three, four = (plan_of(SWITCHES["existing"] | {"brokers": {"count": count}}) for count in (3, 4))
 
     def provide(names):
-        namespace.objects["secrets", "mine"] = {"data": secret_data(certificates.issue(ca, "broker", names, NOW))}
+        namespace.objects["secrets", "mine"] = {
+            "data": secret_data(certificates.issue(ca, "broker", names, NOW))
+        }
 
     provide(next(each.required for each in three.certificates if each.role == "broker"))
     guards.check_names(three, namespace)
