@@ -46,6 +46,7 @@ STEPS = (
     Step("fast", f"{PYTEST} -n auto -m 'not slow'", ("install", "check")),
     # `make kubernetes` then finds every layer in the cache.
     Step("image", ".venv/bin/python -m tests.kubernetes.image", ("install", "check"), is_background=True),
+    Step("publishing", "make site dist workflows", ("install", "check"), is_background=True),
     # A test in the background can be kept waiting for minutes.
     Step(
         "simulations",
