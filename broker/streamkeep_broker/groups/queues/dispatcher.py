@@ -286,6 +286,7 @@ class Dispatcher:
         return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
 
     def _finish(self, run: Sequence[Range], outcome: str) -> int:
+        assert all(each.state > WAITING for each in run), "only a member that holds a record can finish it"
         count = sum(each.end - each.start for each in run)
         self.outcomes[outcome] += count
         self._pass_keys_on(run)
@@ -297,6 +298,8 @@ class Dispatcher:
         `run` has successive offset ranges of one partition.
         """
         partition = run[0].partition
+        covered = self.state.between(partition, run[0].start, run[-1].end)
+        assert len(covered) == len(run), "no other unfinished record is removed with these"
         self.state.remove(run)
         for each in run:
             if (behind := self.blocked.get((partition, each.key))) is not None:
@@ -502,6 +505,7 @@ class Dispatcher:
             first, stop = bisect_left(offsets, start), bisect_left(offsets, limit)
             index = self._admit(turn, partition, frame, offsets[:stop], first=first, share=share)
             end = offsets[index] if index < stop else min(frame.next_offset, limit)
+            assert first <= index and start <= end, "the cursor passes only records that were admitted"
             if not is_live:
                 expected = max(index - first, self.letters.count(start, min(end, self.letters.scanned)))
                 self.pass_letters(expected)
@@ -553,6 +557,8 @@ class Dispatcher:
         partition, _, _, _, failures, losses, _, key, history = like
         offsets = offsets[: frame.fitting(offsets[: worker.room], worker.room_bytes)]
         for start, end in consecutive(offsets):
+            stored = self.state.between(partition, start, end)
+            assert all(each.state == WAITING for each in stored), "a record is leased to one member at a time"
             self.state.put(
                 Range(partition, start, end, worker.number, failures, losses, turn.now_ms, key, history)
             )
