@@ -8,6 +8,7 @@ from typing import Final
 
 from streamkeep_common.findings import Finding, Kind, Severity
 
+_LEAVE_OUT: Final = "Correct that, or leave it out by listing only the other topics with --topic."
 LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 LINK_USER: Final = "the link's user"
 
@@ -32,8 +33,8 @@ NO_TOPICS = _error("no-topics", "link {link} selects no topic")
 TOPIC_MISSING = _error(
     "topic-missing", "the link file names {topics}, which the source does not have or ACLs hide"
 )
-TOPIC_NOT_COPIED = _error("topic-not-copied", "the link has not copied {topics} ({why})")
-TOPIC_STOPPED = _error("topic-stopped", "the link has stopped copying {topics} ({why})")
+TOPIC_NOT_COPIED = _error("topic-not-copied", "the link has not copied {topics} ({why})", _LEAVE_OUT)
+TOPIC_STOPPED = _error("topic-stopped", "the link has stopped copying {topics} ({why})", _LEAVE_OUT)
 SCHEMAS_NOT_COPIED = _error(
     "schemas-not-copied",
     "the link does not copy {topic} ({why}), so the ids in its records may name other schemas in the "

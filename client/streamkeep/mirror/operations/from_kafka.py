@@ -56,7 +56,7 @@ async def switchover_from_kafka(
     async with StoredPoints(destination, config.name) as stored:
         survey = Survey(config, source, destination, stored, topics)
         # What rules out the switchover whatever the link does next need not be waited for.
-        found = await survey.run(final=RestorePoint(), ignoring=codes.FOLLOWED | codes.SETTLED_BY_A_MOVE)
+        found = await survey.run(final=RestorePoint(), settled=codes.FOLLOWED | codes.SETTLED_BY_A_MOVE)
         if not mirrors:
             report.add(found)
             return report
@@ -88,7 +88,7 @@ async def _move(
     found = found or await _replaced_records(source, destination, mirrors, point)
     await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
     latest = await check_unchanged()
-    found += await survey.run(final=latest, ignoring=codes.SETTLED_BY_A_MOVE)
+    found += await survey.run(final=latest, settled=codes.SETTLED_BY_A_MOVE)
     found += await _of_kafka(source, survey)
     report.add(plans.judge_switchover(found, [each.name for each in survey.mirrors], report.topics))
     promotion = Promotion(destination, config.name, report, keep_all=True, is_exact=True)

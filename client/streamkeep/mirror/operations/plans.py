@@ -165,22 +165,6 @@ def first_new_offset(kept_offset: int, used_offset: int, skip: int) -> int:
     return (used_offset if is_filled else kept_offset) + skip
 
 
-def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
-    """Raise MirrorOperationError unless `mirror` was copied from `source`, a topic of the other cluster."""
-    origin_id = source.mirror.origin_id or source.topic_id
-    if (origin_id, source.topic_id) != (mirror.mirror.origin_id, mirror.mirror.peer_topic_id):
-        raise _other_topic_error(source.name)
-
-
-def _other_topic_error(name: str) -> MirrorOperationError:
-    """Return the error for a source topic that has the name of a mirror, but was not copied to it."""
-    return MirrorOperationError(
-        f"topic {name} of the source cluster is not the topic that the destination has copied",
-        advice="If the topic was deleted and created again, leave it out by listing only the other "
-        "topics with --topic. Otherwise check the link file's source.",
-    )
-
-
 def plan_failback(
     sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
 ) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
@@ -278,7 +262,11 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
 def _check_joinable(old: TopicInfo, live: TopicInfo) -> None:
     """Raise MirrorOperationError unless `old` can become a mirror of `live`, a topic of the other cluster."""
     if not has_left(live, old) and not has_left(old, live):
-        raise _other_topic_error(old.name)
+        raise MirrorOperationError(
+            f"topic {old.name} of the source cluster is not the topic that the destination has copied",
+            advice="If the topic was deleted and created again, leave it out by listing only the other "
+            "topics with --topic. Otherwise check the link file's source.",
+        )
     if len(old.partitions) > len(live.partitions):
         raise MirrorOperationError(
             f"topic {old.name} has {len(old.partitions)} partitions in the cluster that would become the "
@@ -355,12 +343,13 @@ def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicI
         if is_promoted and (source is None or source.mirror.state in MIRROR_STATES):
             continue
         if source is None or source.mirror.state in MIRROR_STATES:
-            raise MirrorOperationError(
-                f"the source cluster has no writable topic {mirror.name}",
-                advice="Use --topic to switch over without this topic, or promote it with a failover.",
+            refuse(
+                [codes.TOPIC_STOPPED(topic=mirror.name, why="the source has no writable topic of this name")]
             )
-        check_same_topic(source, mirror)
-        if is_promoted:
+        elif source.topic_id != mirror.mirror.peer_topic_id:
+            kind = codes.TOPIC_NOT_COPIED if is_promoted else codes.TOPIC_STOPPED
+            refuse([kind(topic=mirror.name, why="the source's topic is not the one that was copied")])
+        elif is_promoted:
             check_promoted(source, mirror)
         moving.append(mirror)
     return moving

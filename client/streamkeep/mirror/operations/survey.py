@@ -19,7 +19,7 @@ from streamkeep.mirror.operations.steps import POLL_S, StoredPoints
 from streamkeep.mirror.planning import TopicPlan, plan_topics
 from streamkeep.mirror.points import partitions_of
 from streamkeep.mirror.source import Source
-from streamkeep_common.findings import Finding, Kind, listed
+from streamkeep_common.findings import Finding, Kind, Severity, listed
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -48,12 +48,12 @@ class Survey:
     _lasting: list[Finding] = field(default_factory=list)
 
     async def run(
-        self, *, final: RestorePoint | None = None, ignoring: Collection[Kind] = ()
+        self, *, final: RestorePoint | None = None, settled: Collection[Kind] = ()
     ) -> list[Finding]:
         """Wait for the link to copy what the source has now, and return the differences that remain.
 
         `final` is the state of a source that no longer changes, and that the link has already reached.
-        Findings of the kinds in `ignoring` are neither waited for nor returned.
+        Findings of the kinds in `settled` are not waited for, and become notices.
         """
         clock = self.destination.clock
         await self.stored.read()
@@ -72,7 +72,7 @@ class Survey:
             own.append(codes.GROUPS_HIDDEN(item="you", number=hidden))
         deadline_s = clock.monotonic() + FOLLOW_S
         while True:
-            found = [each for each in await self._compare(take_point) if each.kind not in ignoring]
+            found = codes.rated(await self._compare(take_point), Severity.NOTICE, settled)
             if clock.monotonic() >= deadline_s or lasting(found, self._lasting) == found:
                 self._lasting = found
                 return [*own, *found]

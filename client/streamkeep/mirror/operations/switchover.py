@@ -197,7 +197,7 @@ class _Move:
     async def _compare(self, old: Sequence[TopicInfo], *, final: RestorePoint | None) -> None:
         """Report how the clusters differ, or raise MirrorOperationError if the move would lose something."""
         survey = self._survey
-        found = await survey.run(final=final, ignoring=codes.SETTLED_BY_A_MOVE)
+        found = await survey.run(final=final, settled=codes.SETTLED_BY_A_MOVE)
         found += await last_batch_differences(
             survey.source, self._destination, survey.mirrors, survey.stored.state
         )
