@@ -13,7 +13,7 @@ from tests.drills.mistakes import MIDWAY
 from tests.drills.operating import Operator
 from tests.drills.procedures import PROCEDURES
 from tests.drills.programs import DrillError, now_ms
-from tests.drills.shop import ACCESS, TOPICS, Shop
+from tests.drills.shop import ACCESS, DEFAULT, TOPICS, Shop
 from tests.drills.sites import tls_files
 from tests.drills.walks import FIRST
 
@@ -110,6 +110,8 @@ class Drill:
             shop.live.variables = unpack_release(shop.home)
         for site in (shop.live, shop.standby):
             self.found_cluster(site)
+        if operator.help("cluster", "defaults") and not shop.live.variables:
+            operator.run("cluster", "defaults", "--set", DEFAULT)
         with shop.live.connect() as admin:
             for name, settings in TOPICS.items():
                 admin.create_topic(name, partitions=1 if name == "receipts" else 2, settings=settings)

@@ -16,8 +16,8 @@ from tests.drills.sites import number_of
 ATTEMPTS = 5
 UNAVAILABLE, UNHEALTHY = 4, 10
 LINK = 'name = "dr"\nsource = "east"\ndestination = "west"\ntopics = ["*"]\nacls = true\n'
-COPY_AGAIN = ("source-gone", "conflict")
-"""The states for which the link's reference says to delete the destination's topic."""
+COPY_AGAIN = ("source-gone", "conflict", "records-missing", "records-differ")
+"""The states and findings whose advice is to delete the destination's topic."""
 
 _HELP = {}
 
@@ -244,8 +244,10 @@ class Operator:
 
     def _mend_link(self, answer, followed):
         topics = answer.json["topics"] if answer.json else []
-        if stale := [each["topic"] for each in topics if each["state"] in COPY_AGAIN]:
-            self.run("topic", "delete", *stale, site=self.shop.standby)
+        stale = {each["topic"] for each in topics if each["state"] in COPY_AGAIN}
+        stale |= {each["topic"] for each in answer.details if each["code"] in COPY_AGAIN}
+        if stale:
+            self.run("topic", "delete", *sorted(stale), site=self.shop.standby)
         else:
             self.follow(answer.text, self.shop.standby, followed)
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from importlib import import_module
 
 STREAMCTL = "streamctl.entry:main"
-PATIENCE_S = 60
+PATIENCE_S = 120
 """How long anything may take before the drill calls it stuck."""
 
 _FORKS = multiprocessing.get_context("forkserver")

@@ -26,6 +26,8 @@ TOPICS = {
     "receipts": TIERED | {"retention_ms": RECEIPT_RETENTION_MS, "segment_bytes": "4KiB"},
 }
 """`visits` and `receipts` have no consumers."""
+DEFAULT = "max_batch_bytes=4MiB"
+"""Only the first cluster has this default, and its topics must keep the value wherever they go."""
 ACCESS = (
     "User:registry --role registry",
     "User:shop --role connect",
