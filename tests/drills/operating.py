@@ -123,6 +123,7 @@ class Operator:
         return False
 
     def _remedy(self, message, site, followed, words):
+        """Correct a mistake, type an advised command, or do what the prose says, which may add to `words`."""
         site = site or self.shop.live
         if self.shop.clients:
             self.shop.stop_clients()
@@ -134,6 +135,10 @@ class Operator:
         ):
             self.shop.stop_registry()
             self.run("topic", "delete", *taken[1].split(", "), site=site)
+            return True
+        if other := re.search(r"topic (\S+) .*listing only the other topics with --topic", message):
+            topics = {fact[1] for fact in self.shop.configuration() if fact[0] == "partitions"} - {other[1]}
+            words += [f"--topic={each}" for each in sorted(topics)]
             return True
         if re.search(r"[Ll]ower .*replication factor", message) and "replicas" not in followed:
             followed.append("replicas")
