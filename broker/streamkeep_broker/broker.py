@@ -104,7 +104,7 @@ class Broker:
         self._running_clock = RunningClock(clock, self._sample_load)
         self._assemble_metadata()
         self._assemble_replication()
-        self._assemble_tiers(open_bucket or partial(_open_real_bucket, settings), WorkOnThread(disk, workers))
+        self._assemble_tiers(open_bucket or partial(_open_real_bucket, settings), disk, workers)
         self._assemble_services(metrics, disk, workers)
 
     def _assemble_metadata(self) -> None:
@@ -155,14 +155,15 @@ class Broker:
             catch_up_s=self.settings.stop_catch_up_ms / 1000,
         )
 
-    def _assemble_tiers(self, open_bucket: BucketOpener, on_thread: HeavyWork) -> None:
+    def _assemble_tiers(self, open_bucket: BucketOpener, disk: Disk, workers: Workers) -> None:
         self.tiers = self.partitions.tiers = Tiers(
             settings=self.settings,
             logs=self.logs,
             coordinator=self.session,
             image=lambda: self.watch.image,
             open_bucket=open_bucket,
-            on_thread=on_thread,
+            disk=disk,
+            on_thread=WorkOnThread(disk, workers),
             clock=self._clock,
             rng=self._rng,
             on_failure=self._on_failure,

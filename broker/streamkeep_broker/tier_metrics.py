@@ -16,7 +16,7 @@ def watch_tiers(metrics: Metrics, tiers: Tiers) -> None:
     )
     overdue = gauge("tier_upload_overdue_seconds", "The longest time for which an upload has been due")
     unreadable = gauge(
-        "tier_unreadable_partitions", "Partitions in which a read met a missing or damaged object"
+        "tier_unreadable_partitions", "Partitions in which a read or a check met a missing or damaged object"
     )
     blocked = gauge("tier_blocked_sweeps", "Folders in the bucket that this broker could not sweep")
     backup = gauge(
@@ -28,7 +28,11 @@ def watch_tiers(metrics: Metrics, tiers: Tiers) -> None:
         pending.set(sum(each.pending_bytes for each in uploads))
         overdue.set(max((each.overdue_ms for each in uploads), default=0) / 1000)
         unreadable.set(sum(bool(tier.read_problem) for tier in tiers))
-        blocked.set(sum(bool(each.sweep_problem) for each in uploads) + len(tiers.sweeper.shared_folders))
+        blocked.set(
+            sum(bool(each.sweep_problem) for each in uploads)
+            + len(tiers.sweeper.shared_folders)
+            + bool(tiers.sweeper.failure)
+        )
         backup.set(0 if store is None else store.last_backup_ms / 1000)
 
     metrics.before_render(refresh)

@@ -33,6 +33,11 @@ class Admin(TierAdmin):
     `async with`, or call `close`.
     """
 
+    async def _own_topics_to_tier(self) -> list[str]:
+        from streamkeep.applications import untiered_own_topics
+
+        return await untiered_own_topics(self._client, self)
+
     async def list_mirrors(self) -> list[MirrorStatus]:
         """Return the status of every mirror link that copies into this cluster, sorted by name."""
         from streamkeep.mirror.administration import list_links

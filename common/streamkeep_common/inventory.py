@@ -9,11 +9,30 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from streamkeep_common.bucket_urls import checked_bucket_url
 from streamkeep_common.limits import ID_BYTES, MAX_PARTITIONS_PER_TOPIC
 
 _MAX_INT32 = 2**31 - 1
 _MAX_EPOCH = 2**30
 _NAME = re.compile(r"[a-zA-Z0-9._-]{1,190}~?")
+
+
+class TierNote(NamedTuple):
+    """What a tiered log's directory records about the bucket, for when the metadata has lost it.
+
+    The first four fields are those of TierStoreRecord.
+    """
+
+    url: str
+    folder: str
+    marker: str
+    delete_delay_ms: int
+    is_on: bool
+    manifest_folder: str | None
+    """The cluster's folder that has the partition's manifest, as in TierRecord, or None without one."""
+    cluster_epoch: int = 0
+    metadata_index: int = 0
+    """With `cluster_epoch`, when it was written."""
 
 
 class InventoryLog(NamedTuple):
@@ -23,6 +42,7 @@ class InventoryLog(NamedTuple):
     topic_id: bytes
     partition: int
     leader_epoch: int
+    tier: TierNote | None = None
 
 
 class Inventory(NamedTuple):
@@ -39,7 +59,10 @@ class Inventory(NamedTuple):
 
 
 def to_json(inventory: Inventory) -> dict[str, Any]:
-    logs = [each._asdict() | {"topic_id": each.topic_id.hex()} for each in inventory.logs]
+    logs = [
+        each._asdict() | {"topic_id": each.topic_id.hex(), "tier": each.tier and each.tier._asdict()}
+        for each in inventory.logs
+    ]
     return inventory._asdict() | {"directory_id": inventory.directory_id.hex(), "logs": logs}
 
 
@@ -67,7 +90,28 @@ def _log(data: Mapping[str, Any]) -> InventoryLog:
         topic_id=_id(data["topic_id"]),
         partition=_number(data["partition"], 0, MAX_PARTITIONS_PER_TOPIC - 1),
         leader_epoch=_number(data["leader_epoch"], 0, _MAX_EPOCH),
+        tier=None if data.get("tier") is None else tier_note(data["tier"]),
     )
+
+
+def tier_note(data: Mapping[str, Any]) -> TierNote:
+    """Parse a note's fields. Raises ValueError, KeyError or TypeError."""
+    return TierNote(
+        url=checked_bucket_url(data["url"]),
+        folder=_optional_name(data["folder"]),
+        marker=_optional_name(data["marker"]),
+        delete_delay_ms=_number(data["delete_delay_ms"], 1, 2**53),
+        is_on=data["is_on"] is True,
+        manifest_folder=None if data["manifest_folder"] is None else _optional_name(data["manifest_folder"]),
+        cluster_epoch=_number(data["cluster_epoch"], 0, _MAX_EPOCH),
+        metadata_index=_number(data["metadata_index"], 0, 2**63),
+    )
+
+
+def _optional_name(value: str) -> str:
+    if value != "" and (_name(value).startswith(".") or value.endswith("~")):
+        raise ValueError(f"{value!r} cannot be a name in a bucket")
+    return value
 
 
 def _name(value: str) -> str:

@@ -297,6 +297,9 @@ MIRROR_APPEND = StreamMethod(
 DESCRIBE_UPLOADS = UnaryMethod(
     f"/{TIER_SERVICE}/DescribeUploads", tier.DescribeUploadsRequest, tier.DescribeUploadsResponse
 )
+REPAIR_UPLOADS = UnaryMethod(
+    f"/{TIER_SERVICE}/RepairUploads", tier.RepairUploadsRequest, tier.RepairUploadsResponse
+)
 UPLOAD_NOW = UnaryMethod(f"/{TIER_SERVICE}/UploadNow", tier.UploadNowRequest, tier.UploadNowResponse)
 
 # --- RaftService ---

@@ -305,6 +305,8 @@ class MirrorStream:
         if not partition.log.is_mirror:
             raise InvalidRequestError(f"topic {partition.log.topic} is not a mirror")
         leadership = partition.check_leads(start.leader_epoch)
+        if partition.tier is not None:
+            partition.tier.check_may_write()
         if (earlier := self._service.writers.get(partition)) is not None:
             replaced = ProducerFencedError(
                 f"a newer subscription now appends to {partition.name}",

@@ -105,6 +105,7 @@ class OffsetsService:
             check_isolation(isolation)
             partition = self._partitions.find(item.topic_id, item.partition)
             leadership = partition.check_leads(item.leader_epoch)
+            partition.check_is_whole()
             found = await _find(partition, item, isolation) or FoundOffset(_NO_RECORD, -1, 0)
         except StreamkeepError as error:
             _fail(listed, error)

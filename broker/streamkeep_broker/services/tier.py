@@ -1,19 +1,24 @@
-"""TierService, which describes this broker's uploads and hurries them."""
+"""TierService, which describes this broker's uploads, hurries them and repairs them."""
 
 from __future__ import annotations
 
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
-from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import pending_bytes
 from streamkeep_broker.tier.tiers import Tiers
-from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
-from streamkeep_common.methods import DESCRIBE_UPLOADS, TIER_SERVICE, UPLOAD_NOW
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnsupportedFeatureError, to_proto
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.methods import DESCRIBE_UPLOADS, REPAIR_UPLOADS, TIER_SERVICE, UPLOAD_NOW
 from streamkeep_common.seams import CallInfo, RpcError, Service, Status
 from streamkeep_proto.v1.tier_pb2 import (
     DescribeUploadsRequest,
     DescribeUploadsResponse,
     PartitionUploads,
+    RepairedUploads,
+    RepairTarget,
+    RepairUploadsRequest,
+    RepairUploadsResponse,
     RequestedUpload,
     UploadNowRequest,
     UploadNowResponse,
@@ -22,14 +27,18 @@ from streamkeep_proto.v1.tier_pb2 import (
 
 
 class TierService:
-    """Serves DescribeUploads and UploadNow for the partitions that this broker leads."""
+    """Serves DescribeUploads, UploadNow and RepairUploads for the partitions that this broker leads."""
 
     def __init__(self, tiers: Tiers, partitions: Partitions) -> None:
         self._tiers = tiers
         self._partitions = partitions
 
     def service(self) -> Service:
-        return Service(TIER_SERVICE, {DESCRIBE_UPLOADS: self.describe, UPLOAD_NOW: self.upload_now}, {})
+        return Service(
+            TIER_SERVICE,
+            {DESCRIBE_UPLOADS: self.describe, UPLOAD_NOW: self.upload_now, REPAIR_UPLOADS: self.repair},
+            {},
+        )
 
     async def describe(self, request: DescribeUploadsRequest, _call: CallInfo) -> DescribeUploadsResponse:
         wanted = set(request.topic_ids)
@@ -37,13 +46,12 @@ class TierService:
         uploads.sort(key=lambda each: (each.topic, each.partition))
         outage = self._tiers.downloads.outage
         problem = self._tiers.store.problem or (outage and f"readers are waiting: {outage}")
-        return DescribeUploadsResponse(bucket_problem=problem, partitions=uploads)
+        return DescribeUploadsResponse(
+            bucket_problem=problem, partitions=uploads, sweep_problem=self._tiers.sweeper.problem
+        )
 
     async def upload_now(self, request: UploadNowRequest, _call: CallInfo) -> UploadNowResponse:
-        if len(request.partitions) > MAX_PARTITIONS_PER_REQUEST:
-            raise RpcError(
-                Status.INVALID_ARGUMENT, f"a request may name at most {MAX_PARTITIONS_PER_REQUEST} partitions"
-            )
+        _check_size(len(request.partitions))
         self._tiers.wake()
         return UploadNowResponse(partitions=[self._request(each) for each in request.partitions])
 
@@ -65,11 +73,48 @@ class TierService:
         leading.upload_target = max(leading.upload_target, min(end_offset, partition.log.log_end_offset))
         return RequestedUpload(end_offset=end_offset)
 
+    async def repair(self, request: RepairUploadsRequest, _call: CallInfo) -> RepairUploadsResponse:
+        _check_size(len(request.partitions))
+        self._tiers.wake()
+        return RepairUploadsResponse(partitions=[self._repair(request, each) for each in request.partitions])
+
+    def _repair(self, request: RepairUploadsRequest, target: RepairTarget) -> RepairedUploads:
+        try:
+            if self._tiers.image().feature_level < BUCKET_RECOVERY_FEATURE_LEVEL:
+                raise UnsupportedFeatureError(f"a repair needs feature level {BUCKET_RECOVERY_FEATURE_LEVEL}")
+            partition = self._partitions.find(target.topic_id, target.partition)
+            partition.check_leads(0)
+        except StreamkeepError as error:
+            return RepairedUploads(error=to_proto(error))
+        if partition.tier is None or (leading := partition.tier.leading()) is None:
+            return RepairedUploads(is_done=True)
+        if leading.repair is None or leading.repair.repair_id != request.repair_id:
+            if leading.repair is not None and leading.is_repairing and not leading.repair.is_dry:
+                return RepairedUploads(problem=leading.problem)  # it waits for its turn
+            may_lose = [range(each.start_offset, each.end_offset) for each in target.may_lose]
+            leading.repair = Repair(
+                request.repair_id, may_lose, request.deep, request.validate_only, RepairedUploads()
+            )
+            leading.retry_at_s, leading.problem = 0.0, ""
+        outcome = leading.repair.outcome
+        return (
+            outcome
+            if outcome.is_done
+            else RepairedUploads(problem=self._tiers.store.problem or leading.problem)
+        )
+
+
+def _check_size(partitions: int) -> None:
+    if partitions > MAX_PARTITIONS_PER_REQUEST:
+        raise RpcError(
+            Status.INVALID_ARGUMENT, f"a request may name at most {MAX_PARTITIONS_PER_REQUEST} partitions"
+        )
+
 
 def describe_uploads(tiers: Tiers) -> list[PartitionUploads]:
     """Describe the tiered partitions that this broker leads."""
     now_s = tiers.clock.monotonic()
-    led = ((tier, tier.leading()) for tier in tiers if tier.is_on or tier.has_pointer)
+    led = ((tier, tier.leading()) for tier in tiers if tier.is_on or tier.has_pointer or not tier.is_settled)
     return [_described(tier, leading, now_s) for tier, leading in led if leading is not None]
 
 
@@ -90,4 +135,6 @@ def _described(tier: PartitionTier, leading: Leading, now_s: float) -> Partition
         problem=leading.problem or leading.retention_problem,
         sweep_problem=leading.sweep_problem,
         read_problem=tier.read_problem,
+        recovery_problem=tier.recovery_problem,
+        is_moving=tier.is_moving,
     )

@@ -1,42 +1,86 @@
-"""Finds the manifest that a partition's pointer should name after a forced recovery of the metadata."""
+"""Decides which manifest a partition's pointer should name after a forced recovery of the metadata.
+
+A manifest need not have been committed, since a leader uploads only committed records.
+"""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
-from streamkeep_common.tier.manifests import pointer_to
+from streamkeep_common.tier.manifests import covered_by, load_manifest, pointer_to
+from streamkeep_common.tier.names import generation_of
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, MirrorCut, TierRecord
+from streamkeep_proto.v1.tier_pb2 import TierManifest
 
 _logger = logging.getLogger(__name__)
 
 
-async def newest_complete(tier: PartitionTier, store: Store, cuts: Sequence[MirrorCut]) -> TierRecord | None:
-    """Return a pointer to the newest manifest after the known one that has all its objects, if there is one.
-
-    It need not have been committed, since a leader uploads only committed records. Raises BucketError.
-    """
-    remote = tier.remote
-    sizes = await store.sizes_in(remote.folder)
-    for name in manifests_in(sizes):
-        if name.generation <= tier.pointer.generation:
-            break
-        try:
-            manifest = await remote.load_manifest(remote.key(str(name)))
-        except DamagedObjectError as error:
-            _logger.warning("%s cannot adopt a manifest: %s", tier.log.name, error.message)
-            continue
-        pointer = pointer_to(manifest, name.generation)
-        is_whole = all(sizes.get(each.name) == each.size_bytes for each in manifest.objects)
-        is_void = any(_voids(cut, pointer) for cut in cuts)
-        if is_whole and not is_void and pointer.is_backup_only == tier.log.settings.compacts:
-            _logger.warning("%s adopts the manifest %s after a forced recovery", tier.log.name, name)
-            return pointer
+async def newest(tier: PartitionTier, store: Store, cuts: Sequence[MirrorCut]) -> TierRecord | None:
+    """Return a pointer to the newest manifest after the known one, if there is one. Raises BucketError."""
+    log, known = tier.log, tier.pointer
+    async with aclosing(_later_manifests(tier, store, newest_first=True)) as manifests:
+        async for folder, manifest in manifests:
+            pointer = _pointer(folder, manifest)
+            if any(_voids(cut, pointer) for cut in cuts):
+                continue
+            if pointer.is_backup_only == log.settings.compacts:
+                return pointer
+            if pointer.is_backup_only and known.start_offset == known.end_offset:
+                # A rebuild has forgotten that the topic is compacted. Its log is whole, and is uploaded
+                # again, but the folder's history must go on for the sweep.
+                offset = log.log_start_offset
+                return _pointer(
+                    folder, TierManifest(name=manifest.name, start_offset=offset, end_offset=offset)
+                )
     return None
+
+
+async def bridge(tier: PartitionTier, store: Store) -> TierRecord | None:
+    """Return a pointer to what the log itself has released since the known one, for a cluster that ignores
+    the rest of the bucket. Raises BucketError.
+    """
+    log, best = tier.log, None
+    async with aclosing(_later_manifests(tier, store, newest_first=False)) as manifests:
+        async for folder, manifest in manifests:
+            if manifest.end_offset < log.log_start_offset or manifest.is_backup_only:
+                continue
+            if manifest.end_offset > log.log_end_offset:
+                start_offset = min(manifest.start_offset, log.log_start_offset)
+                own = TierRecord(start_offset=start_offset, end_offset=log.log_start_offset)
+                return best or _pointer(folder, covered_by(manifest, own))
+            if best is None or manifest.end_offset > best.end_offset:  # other replicas may start later
+                best = _pointer(folder, manifest)
+    return best
+
+
+async def _later_manifests(
+    tier: PartitionTier, store: Store, *, newest_first: bool
+) -> AsyncGenerator[tuple[str, TierManifest], None]:
+    """Yield the readable manifests after the pointer's, each with the cluster's folder that has it."""
+    noted = None if tier.note is None else tier.note.manifest_folder
+    for folder in dict.fromkeys([store.folder, tier.pointer.folder if noted is None else noted]):
+        prefix = tier.remote.folder_in(folder)
+        names = manifests_in(await store.sizes_in(prefix))
+        for name in names if newest_first else reversed(names):
+            if name.generation > tier.pointer.generation:
+                try:
+                    manifest = (await load_manifest(store.get, f"{prefix}/{name}")).manifest
+                except DamagedObjectError as error:
+                    _logger.warning("%s cannot adopt a manifest: %s", tier.log.name, error.message)
+                else:
+                    yield folder, manifest
+
+
+def _pointer(folder: str, manifest: TierManifest) -> TierRecord:
+    pointer = pointer_to(manifest, generation_of(manifest.name) or 0)
+    pointer.folder = folder
+    return pointer
 
 
 def _voids(cut: MirrorCut, pointer: TierRecord) -> bool:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.leader_epochs import EpochEnd
@@ -19,17 +19,21 @@ from streamkeep_broker.tier.blocks import may_be_later
 from streamkeep_broker.tier.downloads import NotReadyError, Wake
 from streamkeep_broker.tier.remote_log import RemoteLog, epoch_end
 from streamkeep_common.errors import (
+    LeaderNotAvailableError,
     NotLeaderError,
     OffsetNotAvailableError,
     OffsetOutOfRangeError,
     StreamkeepError,
 )
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.inventory import TierNote
 from streamkeep_common.records.frame import FrameHeader, unpack_header
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
+from streamkeep_common.tier.recovery import HELD, is_held, may_have_lost_pointers
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.tier_pb2 import RepairedUploads
 
 RECHECK_S = 15.0
 """How often an object that a reader could not read is tried again, to see whether it was put back."""
@@ -59,6 +63,16 @@ class Deletion(Protocol):
     def done(self, error: StreamkeepError | None) -> None: ...
 
 
+class Repair(NamedTuple):
+    """A repair that an operator has asked for. The uploader fills in its `outcome`."""
+
+    repair_id: bytes
+    may_lose: list[range]
+    is_deep: bool
+    is_dry: bool
+    outcome: RepairedUploads
+
+
 @dataclass(slots=True)
 class Leading:
     """What a leader wants of its tier, and how that is going. It lasts for one leader epoch."""
@@ -79,13 +93,24 @@ class Leading:
     retention_at_s: float = 0.0
     sweep_at_s: float | None = None
     is_starting_over: bool = False
+    repair: Repair | None = None
+    releasable: tuple[int, int] = (0, 0)
+    """The offset below which the disks need not keep the log, and the greatest timestamp below it."""
+    release_at_s: float = 0.0
+    audited_at_s: float | None = None
+    missing: tuple[str, range] = ("", range(0))
+    """The first missing object that a check has found, and its offsets."""
     problem: str = ""
     retention_problem: str = ""
     sweep_problem: str = ""
 
+    @property
+    def is_repairing(self) -> bool:
+        return self.repair is not None and not self.repair.outcome.is_done
+
 
 class PartitionTier:
-    """The tier of a replica whose topic has `tier=on` or a pointer."""
+    """The tier of a replica whose topic has `tier=on` or a pointer, or whose log has a note of one."""
 
     def __init__(self, replica: Replica, remote: RemoteLog, logs: LogManager, *, on_wanted: Wake) -> None:
         self.replica = replica
@@ -94,11 +119,18 @@ class PartitionTier:
         self.has_pointer = False
         self.is_settled = True
         """False after a forced recovery, until the leader has looked for a newer manifest."""
+        self.is_held = False
+        """Whether the operator has yet to say what a recovered cluster may do with its bucket."""
+        self.is_moving = False
+        """Whether the pointer names a folder that the cluster has left."""
+        self.note: TierNote | None = None
+        """What the log's directory records about the bucket."""
         self.is_leased = False
         self.wake_manager = on_wanted
         self._damages: dict[str, int] = {}
         """The errors that readers have met, oldest first, each with an offset that gave it."""
         self._recheck_at_s = 0.0
+        self._has_bucket = False
         self._records_end: dict[tuple[int, int], int] = {}
         self._logs = logs
         self._leading: Leading | None = None
@@ -109,8 +141,34 @@ class PartitionTier:
 
     @property
     def read_problem(self) -> str:
-        """The latest error of a reader that has not been resolved, or ""."""
-        return next(reversed(self._damages), "")
+        """The latest error of a reader or of a check that has not been resolved, or ""."""
+        return next(reversed(self._damages), "" if self._leading is None else self._leading.missing[0])
+
+    @property
+    def suspects(self) -> list[int]:
+        """The offsets at which readers have met a missing or damaged object."""
+        return list(self._damages.values())
+
+    @property
+    def recovery_problem(self) -> str:
+        """Why writers, and readers of the bucket's records, must wait, or "" if they need not."""
+        if self.is_settled:
+            return ""
+        if self.is_held:
+            return HELD
+        if not self._has_bucket:
+            url = "URL" if self.note is None else self.note.url
+            return f"the recovered metadata lacks its bucket: adopt that with `streamctl tier enable {url}`"
+        problem = "" if self._leading is None else self._leading.problem
+        return f"its leader has yet to compare its log with the bucket{problem and ': '}{problem}"
+
+    def check_may_write(self) -> None:
+        """Raise a retriable error if the bucket may yet replace the end of the log."""
+        if not self.is_settled:
+            raise LeaderNotAvailableError(
+                f"{self.log.name} takes no records: {self.recovery_problem}",
+                advice="See `streamctl tier status`.",
+            )
 
     @property
     def is_on(self) -> bool:
@@ -119,7 +177,7 @@ class PartitionTier:
     @property
     def serves(self) -> bool:
         """Whether the pointer decides where the partition starts. For a compacted topic it never does."""
-        return not self.log.settings.compacts and (self.has_pointer or (self.is_on and not self.is_settled))
+        return not self.log.settings.compacts and (self.has_pointer or not self.is_settled)
 
     def leading(self) -> Leading | None:
         """Return the leader's state, or None if the replica does not lead."""
@@ -142,7 +200,12 @@ class PartitionTier:
         if pointer is not None or self.has_pointer:
             self.remote.pointer = pointer or TierRecord()
         self.has_pointer = pointer is not None
-        self.is_settled = (1 if pointer is None else pointer.cluster_epoch) >= image.cluster_epoch
+        self.is_settled = self._is_settled(image, pointer)
+        store = image.tier_store
+        self._has_bucket, self.is_held = store is not None, is_held(store)
+        self.is_moving = (
+            store is not None and bool(self.pointer.manifest) and self.pointer.folder != store.folder
+        )
         self.is_leased = is_leased(image.tier_store, now_ms)
         self.limit_log()
         self._release()
@@ -155,6 +218,14 @@ class PartitionTier:
                 if offset <= log.start_offset:
                     del leading.deletions[deletion]
                     deletion.done(None)
+            if leading.missing[1] and leading.missing[1].stop <= self.pointer.start_offset:
+                leading.missing = "", range(0)
+
+    def _is_settled(self, image: ClusterImage, pointer: TierRecord | None) -> bool:
+        if pointer is not None:
+            return pointer.cluster_epoch >= image.cluster_epoch
+        was_tiered = self.is_on or self.note is not None
+        return not (was_tiered and may_have_lost_pointers(image, image.topics[self.log.topic_id]))
 
     def limit_log(self) -> None:
         """Tell the log what is in the bucket, and what its retention and compaction must leave alone."""
@@ -178,7 +249,9 @@ class PartitionTier:
         # A segment's base offset has a producer snapshot, which an empty follower needs.
         released = min(pointer.released_offset, log.high_watermark)
         segment = log.segments[segment_number(log.segments, released)]
-        log.adopt_log_start(max(segment.base_offset, pointer.start_offset))
+        start_offset = max(segment.base_offset, pointer.start_offset)
+        assert start_offset <= pointer.end_offset, "a local segment goes only below the pointer"
+        log.adopt_log_start(start_offset)
         self._logs.store_log_start(log)
 
     def _inherit_gaps(self) -> None:
@@ -227,18 +300,29 @@ class PartitionTier:
             wake = self.replica.wake_readers
             result = self.remote.read(offset, max_bytes=max_bytes, end_offset=end_offset, wake=wake)
         except DamagedObjectError as error:
-            self._forget_damage(range(offset, offset + 1))
-            if error.message in self._damages or len(self._damages) < MAX_DAMAGES:
-                self._damages[error.message] = offset
+            self.note_damage(error, offset)
             raise
         self._forget_damage(range(offset, result[0].next_offset))
+        if self._leading is not None and result[0].next_offset == self._leading.missing[1].stop:
+            self._leading.missing = "", range(0)
         return result
+
+    def note_damage(self, error: DamagedObjectError, offset: int) -> None:
+        self._forget_damage(range(offset, offset + 1))
+        if error.message in self._damages or len(self._damages) < MAX_DAMAGES:
+            self._damages[error.message] = offset
+
+    def repaired(self, leading: Leading) -> None:
+        """Forget what was known about the objects of the pointer that a repair has replaced."""
+        self._damages.clear()
+        leading.missing, leading.releasable, leading.release_at_s = ("", range(0)), (0, 0), 0.0
+        leading.retention_problem, leading.retention_at_s = "", 0.0
 
     def recheck_damage(self, now_s: float) -> None:
         """Read again where readers have failed, so that a repair shows without waiting for another reader."""
         if not self._damages or now_s < self._recheck_at_s:
             return
-        self._forget_damage(range(self.log.log_start_offset, MAX_OFFSET))
+        self._forget_damage(range(max(self.log.log_start_offset, self.pointer.end_offset), MAX_OFFSET))
         self._recheck_at_s = now_s + RECHECK_S
         for offset in list(self._damages.values()):
             try:
@@ -267,14 +351,23 @@ class PartitionTier:
 
     def known_epoch_end(self, leader_epoch: int) -> EpochEnd:
         """Like `epoch_end`, but raise NotReadyError instead of waiting."""
-        return epoch_end(self.remote.manifest(self.replica.wake_readers), self.log, leader_epoch)
+        return self._epoch_end(leader_epoch, self.replica.wake_readers)
 
     async def epoch_end(self, leader_epoch: int) -> EpochEnd:
         """Like `PartitionLog.epoch_end`, for the whole partition."""
         local = self.log.epoch_end(leader_epoch)
         if local.epoch or not self._only_uploaded():
             return local
-        return epoch_end(await self.remote.wait_for(self.remote.manifest), self.log, leader_epoch)
+        return await self.remote.wait_for(partial(self._epoch_end, leader_epoch))
+
+    def _epoch_end(self, leader_epoch: int, wake: Wake) -> EpochEnd:
+        """A consumer that has read all uploaded records asks about their last epoch, and needs no bucket."""
+        local, last_epoch = self.log.epoch_end(leader_epoch), self.pointer.last_epoch
+        if local.epoch:
+            return local
+        if self.is_settled and 0 < last_epoch <= leader_epoch:
+            return EpochEnd(last_epoch, local.end_offset)
+        return epoch_end(self.remote.manifest(wake), self.log, leader_epoch)
 
     async def end_of_records(self, end_offset: int) -> int:
         """Return the end of the last uploaded batch below `end_offset` that has records, or the start.
@@ -302,11 +395,18 @@ class PartitionTier:
         """Like `PartitionLog.find_timestamp`, for the whole partition."""
         while True:
             offsets = self._only_uploaded()
-            found = await self.remote.find_timestamp(timestamp_ms, offsets) if offsets else None
+            is_later = not offsets or self._is_later_than(offsets, timestamp_ms)
+            found = None if is_later else await self.remote.find_timestamp(timestamp_ms, offsets)
             search = partial(self.log.find_timestamp, timestamp_ms, committed=committed)
             found = found or await self._search_disk(search, offsets)
             if offsets == self._only_uploaded():
                 return found
+
+    def _is_later_than(self, offsets: range, timestamp_ms: int) -> bool:
+        """Return whether the pointer shows that all records at these offsets are older."""
+        pointer = self.pointer
+        is_known = pointer.HasField("released_timestamp_ms") and offsets.stop <= pointer.released_offset
+        return is_known and timestamp_ms > pointer.released_timestamp_ms
 
     async def find_max_timestamp(self, *, committed: bool) -> FoundOffset | None:
         """Like `PartitionLog.find_max_timestamp`, for the whole partition."""

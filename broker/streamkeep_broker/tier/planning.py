@@ -14,6 +14,7 @@ from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.tier.elections import contradicts
 from streamkeep_common.limits import MIB
+from streamkeep_common.tier.manifests import entry_number
 from streamkeep_common.tier.objects import NO_TIMESTAMP
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.tier_pb2 import TierEntry, TierManifest
@@ -43,10 +44,7 @@ def upload_limit(log: PartitionLog) -> int:
 
 def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
     """Return the next upload, or None if there is nothing to upload."""
-    limit = upload_limit(log)
-    ready = [
-        each for each in log.sealed_segments() if each is not log.segments[-1] and each.next_offset <= limit
-    ]
+    ready = _ready(log)
     if _must_start_over(log, pointer, ready):
         start_offset = log.log_start_offset
         return Plan(
@@ -57,6 +55,17 @@ def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
         return None
     count = sum(size <= BYTES_PER_COMMIT for size in accumulate(each.size for each in new))
     return Plan(pointer.end_offset, new[: max(count, 1)])
+
+
+def plan_again(log: PartitionLog, offsets: range) -> Plan | None:
+    """Return an upload of these offsets in one piece, or None if the log's segments are not ready for it."""
+    wanted = [it for it in _ready(log) if it.next_offset > offsets.start and it.base_offset < offsets.stop]
+    return Plan(offsets.start, wanted) if wanted and wanted[-1].next_offset >= offsets.stop else None
+
+
+def _ready(log: PartitionLog) -> list[Segment]:
+    limit = upload_limit(log)
+    return [it for it in log.sealed_segments() if it is not log.segments[-1] and it.next_offset <= limit]
 
 
 def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment]) -> bool:
@@ -125,19 +134,24 @@ def _retained_since_ms(entry: TierEntry, skipped: range) -> int:
     return entry.largest_timestamp_ms
 
 
-def released_offset(log: PartitionLog, pointer: TierRecord, now_ms: int) -> int:
+def released_offset(log: PartitionLog, manifest: TierManifest, now_ms: int) -> int:
     """Return the offset below which replicas need not keep the log, by the local retention."""
+
+    def since_ms(number: int) -> int:  # a timestamp in the future must not keep a segment on the disks
+        uploaded = manifest.objects[entry_number(manifest, log.segments[number].next_offset - 1)]
+        return min(log.retained_since_ms(number), uploaded.upload_time_ms)
+
     count = count_unneeded(
         log.segments,
-        log.retained_since_ms,
+        since_ms,
         now_ms=now_ms,
         log_start_offset=log.log_start_offset,
-        high_watermark=pointer.end_offset,
+        high_watermark=manifest.end_offset,
         retention_ms=max(log.settings.local_retention_ms, FOR_EVER),
         retention_bytes=max(log.settings.local_retention_bytes, FOR_EVER),
     )
     released = log.segments[count - 1].next_offset if count else 0
-    return max(released, min(log.log_start_offset, pointer.end_offset))
+    return max(released, min(log.log_start_offset, manifest.end_offset))
 
 
 def pending_bytes(log: PartitionLog, pointer: TierRecord) -> int:

@@ -10,7 +10,7 @@ from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
-from streamkeep_broker.tier.planning import released_offset, retained_start
+from streamkeep_broker.tier.planning import retained_start
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.seams import Clock
 from streamkeep_common.tier.sealing import DamagedObjectError
@@ -47,7 +47,7 @@ class Pointers:
 
     def _change(self, tier: PartitionTier, leading: Leading) -> TierChange | None:
         log, pointer = tier.log, tier.pointer
-        if not tier.is_settled or log.is_suspended or not (tier.has_pointer or tier.is_on):
+        if not tier.is_settled or tier.is_held or log.is_suspended or not (tier.has_pointer or tier.is_on):
             return None
         start_offset = released = 0
         if not tier.serves or (pointer.start_offset == pointer.end_offset and not tier.is_leased):
@@ -55,15 +55,23 @@ class Pointers:
         if tier.serves:
             try:
                 self._retain(tier, leading)
-                released = released_offset(log, pointer, self.retention_clock.now_ms())
             except (DamagedObjectError, OSError) as error:
                 leading.retention_problem = str(error)
+            if (
+                not leading.is_repairing
+                and not tier.is_moving
+                and leading.releasable[0] <= pointer.end_offset
+            ):
+                released = leading.releasable[0]
             if not tier.is_leased:
                 start_offset = max(start_offset, leading.wanted_start, *leading.deletions.values())
         if tier.has_pointer and start_offset <= pointer.start_offset and released <= pointer.released_offset:
             return None
+        assert released <= pointer.end_offset, "only uploaded records are released"
         change = change_of(tier, leading)
         change.start_offset, change.released_offset = start_offset, released
+        if released:
+            change.released_timestamp_ms = leading.releasable[1]
         return change
 
     def _retain(self, tier: PartitionTier, leading: Leading) -> None:

@@ -17,7 +17,8 @@ from streamkeep_broker.tier.downloads import Downloads, NotReadyError, Wake, Wan
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import OffsetNotAvailableError
 from streamkeep_common.records.markers import AbortedRanges
-from streamkeep_common.tier.manifests import covered_by, decode_manifest, entry_number
+from streamkeep_common.tier.manifests import Loaded, covered_by, entry_number, load_manifest
+from streamkeep_common.tier.names import partition_folder
 from streamkeep_common.tier.objects import aborted_between, block_number, decode_index
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
@@ -36,42 +37,50 @@ class RemoteLog:
     All of them may raise DamagedObjectError.
     """
 
-    def __init__(self, log: PartitionLog, folder: str, store: Store, downloads: Downloads) -> None:
-        self.folder = folder
+    def __init__(self, log: PartitionLog, cluster_id: str, store: Store, downloads: Downloads) -> None:
         self.pointer = TierRecord()
         """The partition's pointer in this broker's image, which is empty if there is none."""
         self._log = log
+        self._cluster_id = cluster_id
         self._store = store
         self._downloads = downloads
-        self._stored = TierManifest()
+        self._stored = Loaded(TierManifest())
         self._covered = TierManifest()
         self._covered_for: TierRecord | None = None
+
+    @property
+    def folder(self) -> str:
+        """The folder of the pointer's manifest."""
+        return self.folder_in(self.pointer.folder)
+
+    def folder_in(self, cluster_folder: str) -> str:
+        """Return the partition's folder in one of the cluster's, which is named as in the metadata."""
+        log = self._log
+        return partition_folder(cluster_folder or self._cluster_id, log.topic, log.topic_id, log.partition)
 
     def key(self, name: str) -> str:
         return f"{self.folder}/{name}"
 
-    def remember(self, manifest: TierManifest) -> None:
+    def remember(self, loaded: Loaded) -> None:
         """Keep a manifest that this broker has committed, to save downloading it."""
-        self._stored = manifest
+        self._stored = loaded
 
-    def stored_manifest(self, wake: Wake) -> TierManifest:
+    def stored(self, wake: Wake) -> Loaded:
         """Return the pointer's manifest as it is in the bucket."""
         if not self.pointer.manifest:
-            return TierManifest()
-        if self._stored.name != self.pointer.manifest:
+            return Loaded(TierManifest())
+        if self._stored.manifest.name != self.pointer.manifest:
             key = self.key(self.pointer.manifest)
-            self._stored = self._downloads.take(Wanted(key, 0, partial(self.load_manifest, key)), wake)
+            load = partial(load_manifest, self._store.get, key)
+            self._stored = self._downloads.take(Wanted(key, 0, load), wake)
         return self._stored
-
-    async def load_manifest(self, key: str) -> TierManifest:
-        return decode_manifest(await self._store.get(key), key)
 
     def manifest(self, wake: Wake) -> TierManifest:
         """Return the part of the manifest that the pointer covers."""
         pointer = self.pointer
         if self._covered_for is not pointer:
             is_empty = pointer.start_offset == pointer.end_offset
-            self._covered = covered_by(TierManifest() if is_empty else self.stored_manifest(wake), pointer)
+            self._covered = covered_by(TierManifest() if is_empty else self.stored(wake).manifest, pointer)
             self._covered_for = pointer
         return self._covered
 

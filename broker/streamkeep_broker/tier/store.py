@@ -18,8 +18,9 @@ from streamkeep_common.seams.bucket import (
     ObjectMissingError,
     StoredObject,
 )
+from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_common.tier.sealing import DamagedObjectError, seal, unseal
-from streamkeep_proto.v1.tier_pb2 import TierMarker
+from streamkeep_proto.v1.tier_pb2 import TierEntry, TierMarker
 
 T = TypeVar("T")
 
@@ -35,7 +36,8 @@ _logger = logging.getLogger(__name__)
 class Store:
     """Sends requests to the bucket that the metadata names. Each is tried once, and may raise BucketError.
 
-    Nothing is written or deleted unless the marker could be read at the last attempt.
+    Nothing is written or deleted unless the marker could be read at the last attempt. After a forced
+    recovery, no request is sent until the operator has chosen what to do with the bucket.
     """
 
     def __init__(
@@ -49,6 +51,7 @@ class Store:
         self._buckets: dict[str, Bucket] = {}
         self._checked = ("", "")
         self._problem = _UNCHECKED
+        self._is_marker_lost = False
         self.uploaded_bytes = self.downloaded_bytes = self.errors = 0
 
     @property
@@ -57,7 +60,15 @@ class Store:
         store = self._image().tier_store
         if store is None:
             return "tiered storage is not enabled"
+        if is_held(store):
+            return HELD
         return self._problem if self._checked == (store.url, store.marker) else _UNCHECKED
+
+    @property
+    def folder(self) -> str:
+        """The cluster's folder as the metadata names it, which is empty if it is the cluster id."""
+        store = self._image().tier_store
+        return "" if store is None else store.folder
 
     async def close(self) -> None:
         while self._buckets:
@@ -66,9 +77,9 @@ class Store:
     async def check_marker(self) -> None:
         """Read the marker, and update `problem`."""
         image = self._image()
-        store, problem = image.tier_store, ""
+        store, problem, is_lost = image.tier_store, "", False
         assert store is not None
-        key = f"{image.cluster_id}/{store.marker}"
+        key = f"{store.folder or image.cluster_id}/{store.marker}"
         try:
             if not store.marker:
                 self._bucket()
@@ -79,19 +90,37 @@ class Store:
             ):
                 problem = f"the marker {key} belongs to another cluster"
         except ObjectMissingError as error:
+            is_lost = True
             problem = (
-                f"{error}: this broker reaches another bucket than the others, or a folder is not shared"
+                f"{error}: this broker reaches another bucket than the others, a folder is not shared or "
+                "mounted, or the bucket is lost"
             )
         except (BucketError, DamagedObjectError) as error:
-            problem = str(error)
+            problem, is_lost = str(error), isinstance(error, DamagedObjectError)
+        self._is_marker_lost = is_lost
         self._note(store.url, store.marker, problem)
 
+    async def confirm_marker(self) -> None:
+        """Raise BucketError unless the marker is there now. A folder can be unmounted at any moment."""
+        self._check_usable()
+        image = self._image()
+        assert image.tier_store is not None
+        await self.get(f"{self.folder or image.cluster_id}/{image.tier_store.marker}")
+
+    async def lacks_only_marker(self, witness: str) -> bool:
+        """Return whether the marker is missing or damaged, although the object `witness` is there."""
+        await self.check_marker()
+        if not self._is_marker_lost:
+            return False
+        await self.get(witness)  # in another bucket, this raises the marker's problem
+        return True
+
     async def write_marker(self, url: str, name: str) -> None:
-        """Write a new marker to the bucket at `url`, which must be the current one."""
+        """Write a new marker to the cluster's folder at `url`, which must be the current URL."""
         cluster_id = self._image().cluster_id
-        data = seal(TierMarker(cluster_id=cluster_id))
+        key, data = f"{self.folder or cluster_id}/{name}", seal(TierMarker(cluster_id=cluster_id))
         try:
-            await self._ask(lambda bucket: bucket.put(f"{cluster_id}/{name}", data))
+            await self._ask(lambda bucket: bucket.put(key, data))
         except BucketError as error:
             self._note(url, "", f"cannot write the marker: {error}")
             raise
@@ -114,6 +143,10 @@ class Store:
             raise DamagedObjectError.missing(key) from error
         self.downloaded_bytes += len(data)
         return data
+
+    async def check_exists(self, key: str, entry: TierEntry) -> None:
+        """Raise DamagedObjectError unless the object has its last byte. A listing may lag, but a read not."""
+        await self.get(key, (entry.size_bytes - 1, entry.size_bytes))
 
     async def put(self, key: str, data: bytes) -> None:
         now_s = self._clock.monotonic()
@@ -156,6 +189,8 @@ class Store:
         store = self._image().tier_store
         if store is None:
             raise BucketUnavailableError("tiered storage is not enabled")
+        if is_held(store):
+            raise BucketUnavailableError(HELD)
         if store.url not in self._buckets:
             try:
                 self._buckets[store.url] = self._open_bucket(store.url)

@@ -14,7 +14,9 @@ from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock
-from streamkeep_common.seams.bucket import BucketError
+from streamkeep_common.seams.bucket import BucketDeniedError, BucketError
+from streamkeep_common.tier.manifests import load_manifest
+from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_common.tier.sweep import (
     committed_history,
     foreign_manifest,
@@ -28,6 +30,7 @@ SWEEP_S = 6 * 3600.0
 FIRST_SWEEP_S = 600.0
 """A new leader sweeps within this time, so that frequent elections do not prevent it."""
 
+FAILURES_TOLERATED = 5
 LATE_REQUEST_MS = 600_000
 """How long after a topic's deletion an upload may still arrive. Its folder is watched until then."""
 CLOCK_SKEW_MS = 60_000
@@ -48,11 +51,22 @@ class Sweeper:
     rng: Random
     shared_folders: dict[str, float] = field(default_factory=dict)
     """The folders of deleted topics that a clone still uses, each with the time to look at it again."""
+    failure: str = ""
+    """Why a deleted topic's folder could not be emptied, if the bucket refused or kept failing."""
+    _failures: int = 0
+
+    @property
+    def problem(self) -> str:
+        """Why a deleted topic is still in the bucket after the delete delay, or ""."""
+        shared = (f"another cluster with the same id still writes to {each}" for each in self.shared_folders)
+        return self.failure or next(shared, "")
 
     async def sweep_due(self, tiers: Iterable[PartitionTier]) -> None:
         for tier in tiers:
             leading, store = tier.leading(), self.image().tier_store
             if leading is None or store is None or not tier.pointer.manifest or not tier.is_settled:
+                continue
+            if tier.is_moving:  # nothing is ever deleted from a folder that the cluster has left
                 continue
             now_s, every_s = self.clock.monotonic(), min(SWEEP_S, store.delete_delay_ms / 2000)
             if leading.sweep_at_s is None:
@@ -70,26 +84,47 @@ class Sweeper:
 
     async def _sweep(self, tier: PartitionTier, leading: Leading, delay_ms: int) -> str:
         """Sweep one partition's folder, and return why that is unsafe if it is."""
-        remote = tier.remote
-        names = await self.store.sizes_in(remote.folder)
-        if tier.leading() is not leading or not tier.is_settled:
+        folder = tier.remote.folder
+        names = await self.store.sizes_in(folder)
+        if (
+            tier.leading() is not leading
+            or not tier.is_settled
+            or tier.is_moving
+            or folder != tier.remote.folder
+        ):
             return ""
         history = committed_history(names, tier.pointer)
         if (foreign := foreign_manifest(names, history)) is not None:
             return (
                 f"another cluster with the same id, such as a copy of this one's disks, has written "
-                f"{remote.key(str(foreign))}; give each cluster a bucket of its own"
+                f"{folder}/{foreign}; give each cluster a bucket of its own"
             )
         base = oldest_needed(history, self.retention_clock.now_ms() - delay_ms)
-        if base is not None and str(base) in names:
-            for name in unneeded(names, await remote.load_manifest(remote.key(str(base)))):
-                await self.store.delete(remote.key(name))
+        if base is None or str(base) not in names:
+            return ""
+        try:
+            loaded = await load_manifest(self.store.get, f"{folder}/{base}")
+        except DamagedObjectError:
+            if base != history[0].name:  # a repair has replaced it, and a later sweep removes it
+                return ""
+            raise
+        # After a repair, the pointer may name an object of a failed upload that no earlier manifest does.
+        current = await tier.remote.wait_for(tier.remote.manifest)
+        doomed = unneeded(names.keys() - {each.name for each in current.objects}, loaded)
+        assert str(history[0].name) not in doomed, "the pointer's manifest stays"
+        for name in doomed:
+            await self.store.delete(f"{folder}/{name}")
         return ""
 
-    async def empty_deleted(self) -> None:
-        """Empty the folders of the topics that were deleted long enough ago."""
+    async def empty_deleted(self, *, is_responsible: bool) -> None:
+        """Empty the folders of the topics that were deleted long enough ago, if that is this broker's job."""
         image = self.image()
-        if image.tier_store is None or self.store.problem:
+        for folder in [
+            it for it in self.shared_folders if not is_responsible or it not in image.deleted_folders
+        ]:
+            del self.shared_folders[folder]
+        if image.tier_store is None or self.store.problem or not is_responsible:
+            self.failure = ""
             return
         cutoff_ms = self.retention_clock.now_ms() - image.tier_store.delete_delay_ms
         for folder, deleted_at_ms in image.deleted_folders.items():
@@ -98,12 +133,19 @@ class Sweeper:
             try:
                 await self._empty(image, folder, deleted_at_ms)
             except (BucketError, StreamkeepError) as error:
-                _logger.warning("could not empty the bucket's folder %s, will retry: %s", folder, error)
+                self._failures += 1
+                if self._failures == 1:
+                    _logger.warning("could not empty the bucket's folder %s, will retry: %s", folder, error)
+                if isinstance(error, BucketDeniedError) or self._failures >= FAILURES_TOLERATED:
+                    self.failure = f"the folder {folder} cannot be emptied: {error}"
                 return
+        self.failure, self._failures = "", 0
 
     async def _empty(self, image: ClusterImage, folder: str, deleted_at_ms: int) -> None:
         assert image.tier_store is not None
-        keys = [each.name for each in await self.store.list_objects(f"{image.cluster_id}/{folder}")]
+        store = image.tier_store
+        listing = await self.store.list_objects(f"{store.folder or image.cluster_id}/{folder}")
+        keys = [each.name for each in listing]
         if later := written_after((key.rpartition("/")[2] for key in keys), deleted_at_ms + CLOCK_SKEW_MS):
             _logger.warning(
                 "the folder %s of a deleted topic is kept, since a clone of this cluster has written %s",
@@ -116,4 +158,6 @@ class Sweeper:
         for key in keys:
             await self.store.delete(key)
         if not keys and self.retention_clock.now_ms() - deleted_at_ms >= LATE_REQUEST_MS:
-            await self.commits.send(AlterTiersRequest(url=image.tier_store.url, emptied_folders=[folder]))
+            await self.commits.send(
+                AlterTiersRequest(url=store.url, folder=store.folder, emptied_folders=[folder])
+            )

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 
 from streamkeep_broker.log.background.heavy_work import HeavyWork
+from streamkeep_broker.log.directories.tier_note import read_tier_note, write_tier_note
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Key
+from streamkeep_broker.tier.audit import Auditor
 from streamkeep_broker.tier.commits import Commits, Coordinator
 from streamkeep_broker.tier.downloads import Downloads
 from streamkeep_broker.tier.partition_tier import PartitionTier, Replica
@@ -21,11 +25,13 @@ from streamkeep_broker.tier.sweeper import Sweeper
 from streamkeep_broker.tier.uploader import Uploader
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.seams import Clock
+from streamkeep_common.inventory import TierNote
+from streamkeep_common.seams import Clock, Disk
 from streamkeep_common.seams.bucket import BucketError, BucketOpener
 from streamkeep_common.settings import BrokerSettings
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
-from streamkeep_common.tier.names import marker_name, new_token, partition_folder
+from streamkeep_common.tier.names import marker_name, new_token
+from streamkeep_common.tier.recovery import may_have_lost_pointers
 from streamkeep_proto.v1.coordinator_pb2 import AlterTiersRequest
 
 TICK_S = 0.5
@@ -35,6 +41,9 @@ PARTITIONS_PER_TURN = 100
 MARKER_CHECK_S = 30.0
 MARKER_RETRY_S = 1.0
 UPLOADS_AT_ONCE = 2
+NOTE_RETRY_S = 10.0
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True)
@@ -43,6 +52,7 @@ class Tiers:
 
     settings: BrokerSettings
     logs: LogManager
+    disk: Disk
     coordinator: Coordinator
     image: Callable[[], ClusterImage]
     open_bucket: BucketOpener
@@ -58,6 +68,7 @@ class Tiers:
         self._is_stopped = False
         self._next_image = asyncio.Event()
         self._look, self._propose, self._check = AutoResetEvent(), AutoResetEvent(), AutoResetEvent()
+        self._clear = AutoResetEvent()
         self.store = Store(self.open_bucket, self.image, clock, rate_bytes=settings.tier_upload_rate_bytes)
         self.downloads = Downloads(clock, limit_bytes=settings.tier_cache_bytes, on_failure=self.on_failure)
         commits = self._commits = Commits(self.coordinator, settings.id, self._wait_for_image)
@@ -75,6 +86,7 @@ class Tiers:
             retention_clock=expiry,
             rng=self.rng,
         )
+        self._auditor = Auditor(store=self.store, clock=clock, retention_clock=expiry)
         self._uploader = Uploader(
             store=self.store,
             commits=commits,
@@ -93,11 +105,14 @@ class Tiers:
         log = replica.log
         tier = self._tiers.get(log.key)
         if tier is None or tier.replica is not replica:
-            if not image.topics[log.topic_id].is_tiered:
+            topic = image.topics[log.topic_id]
+            may_have_note = topic.is_tiered or may_have_lost_pointers(image, topic)
+            note = read_tier_note(self.disk, log.path) if may_have_note else None
+            if not topic.is_tiered and note is None:
                 return None
-            folder = partition_folder(image.cluster_id, log.topic, log.topic_id, log.partition)
-            remote = RemoteLog(log, folder, self.store, self.downloads)
+            remote = RemoteLog(log, image.cluster_id, self.store, self.downloads)
             tier = self._tiers[log.key] = PartitionTier(replica, remote, self.logs, on_wanted=self.wake)
+            tier.note = note
         tier.apply(image, self.clock.now_ms())
         return tier
 
@@ -109,6 +124,7 @@ class Tiers:
     def wake(self) -> None:
         self._look.set()
         self._propose.set()
+        self._clear.set()
 
     def image_changed(self, before: ClusterImage, after: ClusterImage) -> None:
         """Call this after the replicas have applied a change of the metadata."""
@@ -122,6 +138,7 @@ class Tiers:
                 self.update(tier.replica, after)
         if not self._tasks and not self._is_stopped:
             loops = [self._watch_partitions(), self._commit_pointers(), self._watch_marker(), self._sweep()]
+            loops += [self._clear_for_release(), self._audit(), self._write_notes()]
             loops += [self._uploader.work() for _ in range(UPLOADS_AT_ONCE)]
             self._tasks = [run_watched(each, self.on_failure) for each in loops]
 
@@ -153,6 +170,32 @@ class Tiers:
             await self._pointers.commit_due(self)
             await self._rest(self._propose.wait)
 
+    async def _clear_for_release(self) -> None:
+        while True:
+            await self._auditor.clear_for_release(self)
+            await self._rest(self._clear.wait)
+
+    async def _audit(self) -> None:
+        while True:
+            await self.clock.sleep(await self._auditor.audit_one(self))
+
+    async def _write_notes(self) -> None:
+        """Record beside each tiered log where its bucket is, for a recovery that loses the metadata."""
+        while True:
+            failure = None
+            for tier in self:
+                if (note := _due_note(tier, self.image())) is not None and self._tiers.get(
+                    tier.log.key
+                ) is tier:
+                    try:
+                        await tier.log.run(partial(write_tier_note, self.disk, tier.log.path, note))
+                        tier.note = note
+                    except OSError as error:
+                        failure = error
+            if failure is not None:
+                _logger.warning("could not record the bucket beside a log, will retry: %s", failure)
+            await self.clock.sleep(TICK_S / 2 + len(self._tiers) / 2_000 if failure is None else NOTE_RETRY_S)
+
     async def _rest(self, wait: Callable[[float], Awaitable[bool]]) -> None:
         """Wait for the next round. Rounds over many partitions are rarer."""
         await self.clock.sleep(PAUSE_S + len(self._tiers) / 2_000)
@@ -167,17 +210,20 @@ class Tiers:
                 with suppress(BucketError, StreamkeepError):  # the store reports its problem
                     self._commits.check_open()
                     await self.store.write_marker(store.url, name)
-                    await self._commits.send(AlterTiersRequest(url=store.url, marker=name))
+                    await self._commits.send(
+                        AlterTiersRequest(url=store.url, folder=store.folder, marker=name)
+                    )
             elif store is not None:
                 name = ""
                 await self.store.check_marker()
-            await self._check.wait(MARKER_RETRY_S if self.store.problem else MARKER_CHECK_S)
+            for _ in range(round(MARKER_CHECK_S / MARKER_RETRY_S)):  # another request may find a problem
+                if await self._check.wait(MARKER_RETRY_S) or self.store.problem:
+                    break
 
     async def _sweep(self) -> None:
         while True:
             await self.sweeper.sweep_due(self)
-            if self._is_first_broker():
-                await self.sweeper.empty_deleted()
+            await self.sweeper.empty_deleted(is_responsible=self._is_first_broker())
             store = self.image().tier_store
             await self.clock.sleep(
                 1.0 if store is None else min(max(store.delete_delay_ms / 10_000, 0.5), 10.0)
@@ -186,3 +232,15 @@ class Tiers:
     def _is_first_broker(self) -> bool:
         image = self.image()
         return next(filter(image.is_live, image.brokers), None) == self.settings.id
+
+
+def _due_note(tier: PartitionTier, image: ClusterImage) -> TierNote | None:
+    """Return what the log's directory should record, unless it does."""
+    store, pointer = image.tier_store, tier.pointer
+    if store is None or not store.marker or not tier.has_pointer or not tier.is_settled:
+        return None
+    folder = pointer.folder if pointer.manifest else None
+    note = TierNote(store.url, store.folder, store.marker, store.delete_delay_ms, tier.is_on, folder)
+    if tier.note is not None and tier.note._replace(cluster_epoch=0, metadata_index=0) == note:
+        return None
+    return note._replace(cluster_epoch=image.cluster_epoch, metadata_index=image.index)

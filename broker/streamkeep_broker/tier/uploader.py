@@ -4,27 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
 from streamkeep_broker.log.background.heavy_work import HeavyWork
 from streamkeep_broker.log.manager import LogManager
-from streamkeep_broker.tier.adoption import newest_complete
+from streamkeep_broker.tier import adoption, repair
 from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.elections import leaves_gap
-from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
-from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_upload, upload_limit
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
+from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_again, plan_upload, upload_limit
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.uploading import Upload
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError
-from streamkeep_common.tier.manifests import pointer_to
+from streamkeep_common.tier.manifests import Part
 from streamkeep_common.tier.sealing import DamagedObjectError
-from streamkeep_proto.v1.tier_pb2 import TierManifest
+from streamkeep_proto.v1.metadata_pb2 import BUCKET_ADOPTED, BUCKET_IGNORED, BUCKET_LOST
+from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, TierManifest
 
 STALE_MANIFEST_S = 30.0
 """How long a manifest may list deleted objects before it is rewritten, unless the delete delay is shorter."""
@@ -32,8 +34,16 @@ FIRST_RETRY_S = 0.5
 LAST_RETRY_S = 15.0
 LEASED_RETRY_S = 1.0
 """The longest wait between attempts while a backup is waiting for uploads."""
+GONE_RETRY_S = 600.0
+"""The wait before a leader looks again for records that were gone, which may mean reading every object."""
 
 _logger = logging.getLogger(__name__)
+
+
+class _GoneError(UnavailableError):
+    """A partition cannot go on without giving up records, which only the operator may decide."""
+
+    advice = "Put their objects back, or give them up with `streamctl tier repair`."
 
 
 @dataclass(kw_only=True)
@@ -58,8 +68,10 @@ class Uploader:
             wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s), ""
         except OSError as error:  # it is tried again, and uploading the sealed segments may make room
             wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
-        must_adopt = not tier.is_settled and (tier.is_on or tier.has_pointer)
-        has_work = must_adopt or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
+        if tier.is_held:
+            return
+        must_mend = not tier.is_settled or tier.is_moving or leading.is_repairing
+        has_work = must_mend or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
         if not has_work and tier not in self._busy:
             leading.problem = refusal or (_obstacle(tier) if is_held_up else "")
@@ -90,7 +102,7 @@ class Uploader:
 
     def _is_rewrite_due(self, tier: PartitionTier, leading: Leading, now_s: float) -> bool:
         try:
-            is_stale = is_manifest_stale(tier.remote.stored_manifest(tier.wake_manager), tier.pointer)
+            is_stale = is_manifest_stale(tier.remote.stored(tier.wake_manager).manifest, tier.pointer)
         except NotReadyError:
             return False
         except DamagedObjectError as error:
@@ -125,15 +137,19 @@ class Uploader:
     async def _attempt(self, tier: PartitionTier, leading: Leading) -> None:
         try:
             self.commits.check_open()
-            if problem := self.store.problem:
-                raise BucketError(problem)
-            await (self._upload(tier, leading) if tier.is_settled else self._adopt(tier, leading))
+            if not tier.is_settled:
+                await self._settle(tier, leading)
+            elif tier.is_moving or leading.is_repairing:
+                await self._mend(tier, leading)
+            else:
+                await self._upload(tier, leading)
         except (BucketError, StreamkeepError, OSError) as error:
             if not leading.failures and tier.leading() is leading:
                 _logger.warning("could not upload %s, will retry: %s", tier.log.name, error)
             leading.problem = str(error)
             longest_s = LEASED_RETRY_S if tier.is_leased else LAST_RETRY_S
             wait_s = min(FIRST_RETRY_S * 2 ** min(leading.failures, 10), longest_s)
+            wait_s = GONE_RETRY_S if isinstance(error, _GoneError) else wait_s
             leading.retry_at_s = self.clock.monotonic() + wait_s * self.rng.uniform(0.5, 1.0)
             leading.failures += 1
         else:
@@ -141,6 +157,8 @@ class Uploader:
             tier.wake_manager()
 
     async def _upload(self, tier: PartitionTier, leading: Leading) -> None:
+        if problem := self.store.problem:
+            raise BucketError(problem)
         plan = _plan(tier)
         if plan is None or not plan.starts_over:
             pointer, covered = tier.pointer, await tier.remote.wait_for(tier.remote.manifest)
@@ -154,25 +172,143 @@ class Uploader:
         plan = plan or Plan(tier.pointer.end_offset, ())
         leading.is_starting_over = plan.starts_over
         tier.limit_log()
+        parts: Sequence[Part] = ()
+        if covered.objects and self.image().feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+            stored = await tier.remote.wait_for(tier.remote.stored)
+            parts = [each for each in stored.parts if each.end_offset <= covered.end_offset]
+        await self._commit(tier, leading, covered, plan, parts)
+
+    async def _commit(
+        self, tier: PartitionTier, leading: Leading, covered: TierManifest, plan: Plan, parts: Sequence[Part]
+    ) -> None:
         upload = Upload(tier, covered, plan, store=self.store, clock=self.clock, rng=self.rng)
-        await upload.write(self.logs.heavy_work, self.on_thread)
+        loaded = await upload.write(self.logs.heavy_work, self.on_thread, parts)
+        committed = max(tier.log.high_watermark, covered.end_offset)
+        assert tier.leading() is not leading or upload.manifest.end_offset <= committed, (
+            "only committed records are uploaded"
+        )
         change = change_of(tier, leading)
-        change.uploaded.CopyFrom(pointer_to(upload.manifest, upload.generation))
-        tier.remote.remember(upload.manifest)
+        change.uploaded.CopyFrom(upload.pointer())
+        tier.remote.remember(loaded)
         await self.commits.send_one(change)
 
-    async def _adopt(self, tier: PartitionTier, leading: Leading) -> None:
-        """Replace a pointer that a forced recovery may have set back with the folder's newest manifest."""
-        topic = self.image().topics.get(tier.log.topic_id)
+    async def _settle(self, tier: PartitionTier, leading: Leading) -> None:
+        """Bring a pointer that a forced recovery may have set back in line with the operator's choice."""
+        log, pointer, change, choice = tier.log, tier.pointer, change_of(tier, leading), self._choice()
+        topic = self.image().topics.get(log.topic_id)
         cuts = () if topic is None or topic.mirror is None else topic.mirror.cuts
-        change = change_of(tier, leading)
+        has_gap, found = tier.serves and log.log_start_offset > pointer.end_offset, None
+        if choice == BUCKET_ADOPTED:
+            found = await adoption.newest(
+                tier, self.store, [it for it in cuts if it.partition == log.partition]
+            )
+        elif choice == BUCKET_IGNORED and has_gap:
+            found = await adoption.bridge(tier, self.store)
+        had_objects = tier.note is not None and tier.note.manifest_folder is not None
+        if found is not None:
+            _logger.warning("%s adopts the manifest %s after a forced recovery", log.name, found.manifest)
+            change.uploaded.CopyFrom(found)
+        elif has_gap and (
+            choice == BUCKET_LOST or (had_objects and pointer.start_offset == pointer.end_offset)
+        ):
+            gone = [range(pointer.end_offset, log.log_start_offset)]
+            if choice != BUCKET_LOST and not _may_go_on(tier, leading, gone, is_damaged=True):
+                return
+            change.start_offset = log.log_start_offset
         change.adopts = True
-        newest = await newest_complete(
-            tier, self.store, [it for it in cuts if it.partition == change.partition]
-        )
-        if newest is not None:
-            change.uploaded.CopyFrom(newest)
         await self.commits.send_one(change)
+
+    async def _mend(self, tier: PartitionTier, leading: Leading) -> None:
+        """Give the partition a pointer that names only intact objects, and only in the cluster's folder."""
+        asked, pointer = leading.repair if leading.is_repairing else None, tier.pointer
+        is_whole_on_disk = (
+            not tier.serves or max(tier.log.log_start_offset, pointer.released_offset) <= pointer.start_offset
+        )
+        if tier.is_moving and (is_whole_on_disk or self._choice() == BUCKET_LOST):
+            await self._forget(tier, leading)
+            return
+        if asked is not None and not await self._mend_marker(tier, asked):
+            return
+        now_ms = self.clock.now_ms()
+        found = await repair.survey(tier, self.store, is_deep=bool(asked and asked.is_deep), now_ms=now_ms)
+        if asked is not (leading.repair if leading.is_repairing else None):
+            return
+        if not _may_go_on(tier, leading, found.gone, is_damaged=found.is_damaged):
+            return
+        if kept := repair.worth_keeping(tier, found.intact):
+            again = range(max(kept[-1].end_offset, tier.log.log_start_offset), pointer.end_offset)
+            plan = self._plan_again(tier, again) if again else Plan(again.start, ())
+            covered = await repair.mended(tier, self.store, found.intact, kept, rng=self.rng, now_ms=now_ms)
+            await self._commit(tier, leading, covered, plan, ())
+            tier.repaired(leading)
+        else:
+            await self._forget(tier, leading)
+        if found.gone:
+            _logger.error("%s has given up %s", tier.log.name, _offsets_text(found.gone))
+        if asked is not None:
+            asked.outcome.is_done = asked.outcome.is_repaired = True
+
+    async def _mend_marker(self, tier: PartitionTier, asked: Repair) -> bool:
+        """Write a lost marker again if the manifest shows this to be the right bucket. Returns whether the
+        repair goes on.
+        """
+        store, manifest = self.image().tier_store, tier.pointer.manifest
+        if store is None or not manifest or not await self.store.lacks_only_marker(tier.remote.key(manifest)):
+            return True
+        if asked.is_dry:
+            asked.outcome.is_done = asked.outcome.is_damaged = True
+            return False
+        await self.store.write_marker(store.url, store.marker)
+        await self.store.check_marker()
+        return True
+
+    def _plan_again(self, tier: PartitionTier, offsets: range) -> Plan:
+        log = tier.log
+        if (plan := plan_again(log, offsets)) is not None:
+            return plan
+        if log.segments[-1].base_offset < offsets.stop and log.begin_segment():
+            self.logs.request_flush(log)
+        raise UnavailableError(_obstacle(tier) or f"a segment of {log.name} has yet to be flushed")
+
+    async def _forget(self, tier: PartitionTier, leading: Leading) -> None:
+        """Empty the pointer, so that the log is uploaded again from its start."""
+        change, end_offset = change_of(tier, leading), tier.pointer.end_offset
+        change.forgets, change.released_offset = True, tier.pointer.released_offset
+        change.start_offset = tier.log.log_start_offset
+        await self.commits.send_one(change)
+        leading.upload_target = max(leading.upload_target, min(end_offset, tier.log.log_end_offset))
+        tier.repaired(leading)
+
+    def _choice(self) -> int:
+        store = self.image().tier_store
+        return BUCKET_ADOPTED if store is None else store.choice
+
+
+def _may_go_on(tier: PartitionTier, leading: Leading, gone: Sequence[range], *, is_damaged: bool) -> bool:
+    """Tell the repair that is waiting what was found, and return whether the pointer should change.
+
+    Without a repair, nothing may be given up.
+    """
+    asked = leading.repair if leading.is_repairing else None
+    if asked is None:
+        if gone:
+            raise _GoneError(
+                f"{_offsets_text(gone)} of {tier.log.name} are neither in the bucket nor on disk"
+            )
+        return True
+    spans = [OffsetSpan(start_offset=each.start, end_offset=each.stop) for each in gone]
+    is_done = asked.is_dry or not (is_damaged or tier.is_moving) or not all(_allows(asked, it) for it in gone)
+    asked.outcome.CopyFrom(RepairedUploads(is_damaged=is_damaged, gone=spans, is_done=is_done))
+    return not is_done
+
+
+def _allows(asked: Repair, gone: range) -> bool:
+    return any(each.start <= gone.start and gone.stop <= each.stop for each in asked.may_lose)
+
+
+def _offsets_text(spans: Sequence[range]) -> str:
+    shown = ", ".join(f"{each.start} to {each.stop - 1}" for each in spans[:5])
+    return f"the offsets {shown}{', ...' if spans[5:] else ''}"
 
 
 def _plan(tier: PartitionTier) -> Plan | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import asdict
 from functools import partial
@@ -21,11 +21,11 @@ from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import CorruptLogError, StorageFailedError
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Clock
-from streamkeep_common.tier.manifests import epoch_at
+from streamkeep_common.tier.manifests import Loaded, Part, epoch_at, pointer_to, to_store
 from streamkeep_common.tier.names import NO_PARENT, ManifestName, new_token, object_name, parse_manifest_name
 from streamkeep_common.tier.objects import BLOCK_BYTES, OBJECT_BYTES, check_object, encode_index
 from streamkeep_common.tier.sealing import DamagedObjectError, seal
-from streamkeep_proto.v1.metadata_pb2 import TierOutcome
+from streamkeep_proto.v1.metadata_pb2 import TierOutcome, TierRecord
 from streamkeep_proto.v1.tier_pb2 import TierBlock, TierEntry, TierIndex, TierManifest
 
 SMALL_BYTES = 4 * MIB
@@ -48,10 +48,12 @@ class Upload:
         clock: Clock,
         rng: Random,
     ) -> None:
-        self._tier, self._log, self._plan = tier, tier.log, plan
+        self._log, self._plan = tier.log, plan
         self._store, self._clock, self._rng = store, clock, rng
         pointer, log = tier.pointer, tier.log
         self.generation = pointer.generation + 1
+        self._cluster_folder = store.folder
+        self._folder = tier.remote.folder_in(store.folder)
         parent = parse_manifest_name(pointer.manifest)
         name = ManifestName(
             self.generation, new_token(rng), parent.token if parent else NO_PARENT, pointer.committed_at_ms
@@ -79,14 +81,27 @@ class Upload:
                 manifest.epochs.add(leader_epoch=epoch, start_offset=start_offset)
                 latest = epoch
 
-    async def write(self, in_process: HeavyWork, on_thread: HeavyWork) -> None:
-        """Write the objects, and then the manifest. Raises BucketError, StreamkeepError or OSError."""
+    async def write(self, in_process: HeavyWork, on_thread: HeavyWork, parts: Sequence[Part]) -> Loaded:
+        """Write the objects, and then the manifest, which need not list again what `parts` do.
+
+        Raises BucketError, StreamkeepError or OSError.
+        """
+        await self._store.confirm_marker()
         if self._plan.segments:
             is_small = sum(each.size for each in self._plan.segments) <= SMALL_BYTES
             async with aclosing(self._index(on_thread if is_small else in_process)) as results:
                 async for result in results:
                     await self._write_object(result)
-        await self._store.put(self._tier.remote.key(self.manifest.name), seal(self.manifest))
+        stored, loaded = to_store(self.manifest, parts)
+        await self._store.put(f"{self._folder}/{stored.name}", seal(stored))
+        await self._store.confirm_marker()
+        return loaded
+
+    def pointer(self) -> TierRecord:
+        """Return the pointer to what has been written."""
+        pointer = pointer_to(self.manifest, self.generation)
+        pointer.folder = self._cluster_folder
+        return pointer
 
     def _index(self, work: HeavyWork) -> AsyncGenerator[Fields, None]:
         task = IndexTask(
@@ -125,7 +140,7 @@ class Upload:
             upload_time_ms=self._clock.now_ms(),
         )
         data = await self._read(self._segments[result["segment"]], result["position"], entry, trailer)
-        await self._store.put(self._tier.remote.key(entry.name), data)
+        await self._store.put(f"{self._folder}/{entry.name}", data)
         manifest.objects.append(entry)
         manifest.end_offset = entry.end_offset
         aborted = {each.producer_id for each in index.aborted if each.marker_offset >= entry.end_offset}

@@ -1,4 +1,4 @@
-"""`streamctl backup create|list|verify|copy|restore`: backups of topics, groups and queues."""
+"""`streamctl backup`: backups of topics, groups and queues."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from streamctl.invocation import (
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, seconds_text, size_text
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
 from streamctl.ui.progress import Advance, bytes_bar, progress_bar
 
@@ -57,7 +58,7 @@ def _bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket")
     )(function)
 
 
-_name_option = click.option("--name", metavar="BACKUP", help="This backup instead of the newest.")
+_name_option = click.option("--name", metavar="BACKUP", help="This backup instead of the newest (whole) one.")
 
 
 @click.group(cls=NounGroup)
@@ -146,7 +147,8 @@ def verify(
 def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | None, **access: str) -> None:
     """Copy a backup with all its records to the bucket DESTINATION, where it never expires.
 
-    Objects that an earlier copy has written there are checked and kept. If interrupted, run this again.
+    Objects that an earlier copy has written there are checked and kept. If interrupted, run this again. A
+    copy into the cluster's own bucket puts a backup's lost objects back, and keeps its expiry.
     """
     from streamkeep.backup import copy_backup
 
@@ -159,6 +161,7 @@ def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | N
     with _bar(bytes_bar) as progress:
         result = _read(url, access["tier_options"], access["tier_credentials"], work)
     _show_objects(invocation, result)
+    note_findings(result.details)
     note(f"copied the backup and its {counted(result.objects, 'object')}")
 
 
@@ -196,8 +199,9 @@ def restore(
 ) -> None:
     """Restore a backup from the bucket at URL into this cluster, with its offsets, groups and queues.
 
-    A restore never overwrites a topic, and never writes to URL. The topics are read-only until it has
-    finished. If it is interrupted, run it again. Without --topic, it also restores the ACLs and quotas.
+    A restore never overwrites records, and never writes to URL. The topics can be neither read nor written
+    until it has finished. If it is interrupted, run it again. Without --topic, it also restores the ACLs and
+    quotas. Restored records stay until you run `streamctl backup apply-retention`.
     """
     from streamctl.connection import ask
     from streamkeep.backup import restore_backup
@@ -218,16 +222,49 @@ def restore(
     _show_plan(report)
     if report.topics and not dry_run:
         confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
-        shown = report.warnings
+        shown = set(report.details)
         try:
             with _bar(bytes_bar) as progress:
                 report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
         except KeyboardInterrupt:
             again = f"run this command again with --name {report.backup.name}"
-            note(f"interrupted: topics may be incomplete and read-only; to finish, {again}")
+            note(f"interrupted: topics may be incomplete and unusable; to finish, {again}")
             raise
-        _warn(each for each in report.warnings if each not in shown)
+        note_findings(each for each in report.details if each not in shown)
     _show_restore(invocation, report, dry_run=dry_run)
+
+
+@backup.command("apply-retention")
+@click.argument("topics", metavar="[TOPIC]...", nargs=-1)
+@click.option("--keep", is_flag=True, help="Keep their records for good instead, and end the notice.")
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def apply_retention(
+    invocation: Invocation, /, *, topics: tuple[str, ...], keep: bool, dry_run: bool, yes: bool
+) -> None:
+    """Give all restored topics, or each TOPIC, the retention that they had in their backup.
+
+    A restore suspends it, because it goes by the age of the records and may delete most of them at once.
+    """
+    from streamctl.connection import ask
+    from streamkeep.backup import apply_retention as apply
+
+    limits = ask(invocation, lambda it: apply(it.client, topics, dry_run=True))
+    rows = [(name, int(each["retention_ms"]), int(each["retention_bytes"])) for name, each in limits.items()]
+    data = [dict(zip(("topic", "retention_ms", "retention_bytes"), each, strict=True)) for each in rows]
+    emit(invocation, data, Table(("TOPIC", "RETENTION_MS", "RETENTION_BYTES"), rows))
+    what = f"the retention of {counted(len(limits), 'topic')}"
+    if not limits:
+        note("no topic's retention is suspended")
+    elif dry_run:
+        note(f"would {'give up' if keep else 'apply'} {what}")
+    else:
+        if not keep:
+            confirm_change(invocation, f"Apply {what}, which deletes older records?", yes=yes)
+        ask(invocation, lambda it: apply(it.client, list(limits), keep=keep))
+        note(f"{'gave up' if keep else 'applied'} {what}")
 
 
 def _show_plan(report: RestoreReport) -> None:
@@ -235,13 +272,13 @@ def _show_plan(report: RestoreReport) -> None:
         topics, groups = counted(len(report.topics), "topic"), counted(len(report.groups), "group")
         access = f"{counted(report.acls, 'ACL')} and {counted(report.quotas, 'quota')}"
         note(f"backup {report.backup.name}: {topics}, {groups}, {access} to restore")
-    _warn(report.warnings)
+    note_findings(report.details)
 
 
 def _show_restore(invocation: Invocation, report: RestoreReport, *, dry_run: bool) -> None:
     rows = [(each, "would be restored" if dry_run else "restored") for each in report.topics]
     rows += [(each, "already restored") for each in report.unchanged_topics]
-    emit(invocation, {**asdict(report), "dry_run": dry_run}, Table(("TOPIC", "RESULT"), rows))
+    emit(invocation, {**_fields(report), "dry_run": dry_run}, Table(("TOPIC", "RESULT"), rows))
     if report.missing:
         note(f"the records of {counted(len(report.missing), 'object')} were left out, as listed above")
     if report.users:
@@ -250,7 +287,11 @@ def _show_restore(invocation: Invocation, report: RestoreReport, *, dry_run: boo
 
 def _show_objects(invocation: Invocation, result: Verification) -> None:
     problem = counted(len(result.problems), "problem") if result.problems else ""
-    emit(invocation, asdict(result), _table([replace(result.backup, problem=problem)]))
+    emit(invocation, _fields(result), _table([replace(result.backup, problem=problem)]))
+
+
+def _fields(result: RestoreReport | Verification) -> dict[str, object]:
+    return asdict(replace(result, details=[])) | {"details": [each.to_json() for each in result.details]}
 
 
 def _table(backups: Iterable[BackupInfo]) -> Table:
@@ -258,7 +299,7 @@ def _table(backups: Iterable[BackupInfo]) -> Table:
         (
             it.name,
             it.cluster_id,
-            len(it.topics),
+            f"{len(it.topics)} (partial)" if it.is_partial else len(it.topics),
             len(it.groups),
             Alarming("damaged") if it.problem else size_text(it.size_bytes),
             _expiry(it),

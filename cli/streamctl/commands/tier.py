@@ -1,21 +1,31 @@
-"""`streamctl tier`: enable tiered storage, show its status and verify its bucket."""
+"""`streamctl tier`: enable tiered storage, show its status, and verify, repair or recover its bucket."""
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from streamctl.contexts.danger import confirm_change, require_confirmation
 from streamctl.errors import CommandError, ExitCode
-from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, usage_errors
+from streamctl.invocation import (
+    Invocation,
+    cluster_options,
+    dry_run_option,
+    pass_invocation,
+    usage_errors,
+    yes_option,
+)
 from streamctl.text import counted, size_text
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep.admin.tier_repair import TierReport
     from streamkeep.admin.tier_status import TierStatus
     from streamkeep.admin.tier_verification import TierVerification
 
@@ -47,17 +57,20 @@ def tier() -> None:
     help="How long backups and deleted topics can be restored.  [default: unchanged, initially 7d]",
 )
 @click.option("--moved", is_flag=True, help="All objects have been copied from the previous URL to this one.")
+@click.option("--lost", is_flag=True, help="The previous bucket is gone: upload what the disks have again.")
 @dry_run_option
+@yes_option
 @cluster_options
 @pass_invocation
-def enable(
-    invocation: Invocation, /, *, url: str, delete_delay_ms: int | None, moved: bool, dry_run: bool
-) -> None:
+def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **options: Any) -> None:
     """Name the cluster's bucket, and wait until every broker can use it.
 
     URL is s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or file:///folder for a folder that
     all brokers share. It contains no keys: brokers get those through their setting tier_credentials, and an
-    endpoint through tier_options. Topics are uploaded once they have the setting tier=on.
+    endpoint through tier_options. Topics are uploaded once they have the setting tier=on, which this command
+    gives to those of the schema registry, Streams, Connect and queues.
+
+    With --lost, the records that were only in the previous bucket are listed and given up.
 
     \b
     streamctl tier enable s3://archive/prod
@@ -66,20 +79,120 @@ def enable(
     from streamctl.connection import ask
     from streamkeep_common.bucket_urls import checked_bucket_url
 
+    if options["moved"] and options["lost"]:
+        raise click.UsageError("--moved and --lost cannot be used together")
     with usage_errors():
         url = checked_bucket_url(url)
-    ask(
-        invocation,
-        lambda cluster: cluster.admin.enable_tier(
-            url, delete_delay_ms=delete_delay_ms, moved=moved, validate_only=dry_run
-        ),
-    )
+
+    def run(*, validate_only: bool) -> TierReport:
+        return ask(invocation, lambda it: it.admin.enable_tier(url, validate_only=validate_only, **options))
+
+    plan = None
+    if options["lost"] and not dry_run:
+        _show_losses(plan := run(validate_only=True))
+        ask_first = require_confirmation if plan.details else confirm_change
+        ask_first(invocation, "Forget the previous bucket, with its backups?", yes=yes)
+    report = run(validate_only=dry_run)
+    if plan is None or plan.details != report.details:
+        _show_losses(report)
     if dry_run:
         note(f"Would use {url}. Whether the brokers can reach it was not checked.")
     else:
         note(f"Every online broker can use {url}. Topics with tier=on are uploaded to it.")
+    if report.topics:
+        note(f"{'Would set' if dry_run else 'Set'} tier=on for: {', '.join(report.topics)}")
     if invocation.is_data:
-        emit(invocation, {"url": url})
+        details = [each.to_json() for each in report.details]
+        emit(invocation, {"url": url, "topics": report.topics, "details": details})
+
+
+@tier.command()
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def adopt(invocation: Invocation, /, *, dry_run: bool, yes: bool) -> None:
+    """After a recovery or a rebuild, take over the bucket with its newer records and deletions.
+
+    The cluster then deletes objects there, so no other cluster with its id may still be using the bucket.
+    """
+    _choose(invocation, adopts=True, dry_run=dry_run, yes=yes)
+
+
+@tier.command()
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def ignore(invocation: Invocation, /, *, dry_run: bool, yes: bool) -> None:
+    """After a recovery or a rebuild, ignore the bucket's newer state, and continue in a new folder.
+
+    Use it for a copy of a cluster, and to undo an accident with a copy of its disks. The records that the
+    cluster has only in the bucket are copied to the new folder. Nothing in the old one is changed.
+    """
+    _choose(invocation, adopts=False, dry_run=dry_run, yes=yes)
+
+
+def _choose(invocation: Invocation, *, adopts: bool, dry_run: bool, yes: bool) -> None:
+    from streamctl.connection import ask
+
+    async def run(cluster: Cluster, *, validate_only: bool) -> TierStatus:
+        choose = cluster.admin.adopt_bucket if adopts else cluster.admin.ignore_bucket
+        await choose(validate_only=validate_only)
+        return await cluster.admin.describe_tier()
+
+    verb, found = "adopt" if adopts else "ignore", ask(invocation, partial(run, validate_only=True))
+    if dry_run:
+        note(f"Would {verb} {found.url}/{found.folder}." if found.is_held else "There is nothing to choose.")
+    else:
+        if found.is_held:
+            confirm_change(invocation, f"{verb.title()} {found.url}/{found.folder}? This is final.", yes=yes)
+        found = ask(invocation, partial(run, validate_only=False))
+        note(f"The cluster uses {found.url}/{found.folder}. `streamctl tier status` shows its uploads.")
+    if invocation.is_data:
+        emit(invocation, {"url": found.url, "folder": found.folder})
+
+
+@tier.command()
+@_topics_argument
+@click.option("--deep", is_flag=True, help="Have the leaders download every object, to find damaged ones.")
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def repair(
+    invocation: Invocation, /, *, topics: tuple[str, ...], deep: bool, dry_run: bool, yes: bool
+) -> None:
+    """Forget the missing and damaged objects of all topics, or of TOPIC, and upload what the disks have.
+
+    Offsets that no leader has on its disk either are listed, and given up if you confirm: readers then pass
+    over them. Backups that need a forgotten object stay damaged, so make a new one afterwards.
+    """
+    from streamctl.connection import ask
+    from streamkeep_common.findings import Severity, messages
+
+    report = plan = ask(invocation, lambda it: it.admin.repair_tier(topics, deep=deep, validate_only=True))
+    _show_losses(plan)
+    if plan.details and not dry_run:
+        if any(each.offsets for each in plan.details):
+            require_confirmation(invocation, "Give up these records?", yes=yes)
+        report = ask(invocation, lambda it: it.admin.repair_tier(topics, deep=deep, plan=plan))
+    if invocation.is_data:
+        emit(invocation, {"dry_run": dry_run, "details": [each.to_json() for each in report.details]})
+    if failures := messages(report.details, Severity.ERROR):
+        raise CommandError(f"{failures[0]}; run this again")
+    if not plan.details:
+        note("No object is missing" + (" or damaged." if deep else "; --deep also finds damaged ones."))
+    else:
+        note("Nothing was changed." if dry_run else "Repaired. Make a new backup.")
+
+
+def _show_losses(report: TierReport) -> None:
+    """Print the findings, and every run of offsets, of which a message names only a few."""
+    note_findings(report.details)
+    for each in report.details:
+        if each.offsets:
+            note(f"  gone: {each.topic}:{each.partition} offsets {each.offsets[0]} to {each.offsets[-1]}")
 
 
 @tier.command(cls=WatchedCommand)
@@ -102,7 +215,7 @@ def status(invocation: Invocation, /, *, topics: tuple[str, ...], watch_s: float
         last[:] = [found]
         rows = (report.partitions_table if topics else report.topics_table)(found.partitions)
         problems = problems_table(list(report.tier_problems(found)))
-        tables = [] if found.url is None else [report.bucket_table(found), rows, problems]
+        tables = [problems] if found.url is None else [report.bucket_table(found), rows, problems]
         emit(invocation, report.status_fields(found), *(each for each in tables if each.rows))
         if found.url is None:
             note("Tiered storage is not enabled; `streamctl tier enable URL` enables it.")

@@ -180,9 +180,19 @@ def _of_restores(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
         yield Notice(
             "restore",
             link,
-            f"has not finished, and its topics are incomplete and read-only ({names}); if it was "
+            f"has not finished, and its topics can be neither read nor written ({names}); if it was "
             "interrupted, run `streamctl backup restore` again",
         )
+    if restored := [each for each in topics if each.mirror.HasField("held_retention")]:
+        from streamkeep.backup.plans import held_limits
+
+        if held := [each.name for each in restored if held_limits(each)]:
+            yield Notice(
+                "restore",
+                "retention",
+                f"is suspended since a restore, so these topics keep every record ({_listed(held)}): run "
+                "`streamctl backup apply-retention`",
+            )
 
 
 def _of_partitions(topics: Sequence[TopicInfo]) -> Iterator[Problem]:

@@ -34,12 +34,17 @@ def tier_problems(status: TierStatus | StreamkeepError) -> Iterator[Problem]:
     if isinstance(status, StreamkeepError):
         yield Problem("tier", "bucket", f"cannot be checked: {status.message or status}")
         return
+    if status.is_held:  # which is why every partition waits
+        yield from (Lasting("tier", "bucket", text) for text in status.bucket_problems)
+        return
     yield from (Problem("tier", "bucket", text) for text in status.bucket_problems)
+    if status.sweep_problem:
+        yield Lasting("tier", "bucket", f"a deleted topic stays in the bucket: {status.sweep_problem}")
     troubled = sorted((each for each in status.partitions if each.has_problem), key=_topic_and_state)
     for (topic, state), group in groupby(troubled, _topic_and_state):
         first, *others = group
         more = f" (and {counted(len(others), 'more partition')})" if others else ""
-        kind = Lasting if state in _LASTING else Problem
+        kind = Lasting if state in _LASTING or status.url is None else Problem
         yield kind("tier", f"{topic}:{first.partition}", f"{state}: {first.detail}{more}")
 
 
@@ -53,6 +58,7 @@ def status_fields(status: TierStatus) -> dict[str, object]:
         "healthy": status.is_healthy,
         "url": status.url,
         "cluster_id": status.cluster_id,
+        "folder": status.folder or None,
         "delete_delay_ms": status.delete_delay_ms,
         "last_backup_ms": status.last_backup_ms,
         "brokers": [{"id": number, "problem": text or None} for number, text in status.brokers.items()],
@@ -67,7 +73,7 @@ def partition_fields(partition: PartitionTier) -> dict[str, object]:
 
 def bucket_table(status: TierStatus) -> Table:
     usable = f"{sum(not problem for problem in status.brokers.values())} of {len(status.brokers)} brokers"
-    row = (f"{status.url}/{status.cluster_id}", usable, duration_text(status.delete_delay_ms or 0))
+    row = (f"{status.url}/{status.folder}", usable, duration_text(status.delete_delay_ms or 0))
     return Table(("BUCKET", "USABLE BY", "DELETE DELAY"), [row])
 
 

@@ -296,13 +296,15 @@ class Admin:
         partitions: int = 0,
         replication_factor: int = 0,
         settings: SettingsArgument | None = None,
+        prefer_tier: bool = False,
         validate_only: bool = False,
         wait: bool = True,
     ) -> TopicOutcome:
         """Create a topic. A `partitions` or `replication_factor` of 0 selects the cluster's default.
 
         With `wait`, the topic is ready for use on return. `settings` are topic settings, such as
-        `{"retention_ms": "7d"}` or `{"retention_ms": 604_800_000}`.
+        `{"retention_ms": "7d"}` or `{"retention_ms": 604_800_000}`. With `prefer_tier`, the topic gets
+        `tier=on` if the cluster has a bucket, unless `settings` say otherwise.
 
         Raises TopicExistsError, InvalidTopicNameError, InvalidPartitionCountError,
         InvalidReplicationFactorError, UnknownSettingError or InvalidSettingError.
@@ -312,6 +314,7 @@ class Admin:
             partitions=partitions,
             replication_factor=replication_factor,
             settings=setting_texts(settings),
+            prefers_tier=prefer_tier,
         )
         outcome = (await self.create_topics([topic], validate_only=validate_only)).outcomes.values_or_raise()[
             name

@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from streamkeep.admin.admin import Admin as ClusterAdmin
+from streamkeep.admin.tier_repair import TierReport, only_in_bucket, planned, repair
 from streamkeep.admin.tier_status import TierStatus, tier_status
 from streamkeep.coordinators import Target
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.bucket_urls import checked_bucket_url
 from streamkeep_common.errors import (
@@ -16,20 +18,27 @@ from streamkeep_common.errors import (
     AuthorizationFailedError,
     InvalidRequestError,
     StreamkeepError,
+    UnsupportedFeatureError,
     raise_if_error,
 )
-from streamkeep_common.image.features import TIER_FEATURE_LEVEL
+from streamkeep_common.findings import Kind, Severity
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, TIER_FEATURE_LEVEL
+from streamkeep_common.tier.names import new_token
 from streamkeep_proto.v1.coordinator_pb2 import (
+    AlterTopicSettings,
     DescribeTierRequest,
     DescribeTierResponse,
     EnableTierRequest,
     TopicTier,
 )
+from streamkeep_proto.v1.metadata_pb2 import BUCKET_ADOPTED, BUCKET_IGNORED, BUCKET_LOST, BucketChoice
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsRequest, DescribeUploadsResponse
 
 if TYPE_CHECKING:
     from streamkeep.admin.tier_verification import TierVerification
     from streamkeep_common.seams.bucket import BucketOpener
+
+NOT_TIERED = Kind("not-tiered", Severity.WARNING, "{topic} could not be given tier=on: {why}")
 
 
 class TierAdmin(ClusterAdmin):
@@ -41,31 +50,116 @@ class TierAdmin(ClusterAdmin):
         *,
         delete_delay_ms: int | None = None,
         moved: bool = False,
+        lost: bool = False,
         validate_only: bool = False,
         timeout_ms: int | None = None,
-    ) -> None:
-        """Name the cluster's bucket, and wait until every unfenced broker can use it.
+    ) -> TierReport:
+        """Name the cluster's bucket, wait until every unfenced broker can use it, and tier the topics of the
+        registry, Streams, Connect and queues, except for those that are set to `tier=off`.
 
         `delete_delay_ms` is how long objects outlive their use: 7 days at first, and then unchanged. Once a
-        partition has objects, another URL needs `moved`, which says that they have all been copied there.
+        partition has objects, another URL needs `moved`, which says that they have all been copied there, or
+        `lost`, which gives up the records that only they had and uploads the rest again.
         Raises ValueError for a URL that is malformed or contains a credential. After TimedOutError, which
         gives the brokers' reasons, the URL stays stored and the brokers keep trying.
         """
+        if moved and lost:
+            raise ValueError("a bucket's objects are either moved or lost")
         request = EnableTierRequest(
-            url=checked_bucket_url(url),
-            delete_delay_ms=delete_delay_ms,
-            is_moved=moved,
-            validate_only=validate_only,
+            url=checked_bucket_url(url), delete_delay_ms=delete_delay_ms, is_moved=moved
         )
-        await self._ask(Target.ACTIVE, methods.ENABLE_TIER, request)
+        report = TierReport()
+        if lost:
+            await self._add_choice(request, BUCKET_LOST)
+            report.details += only_in_bucket((await self.describe_tier()).partitions)
+        await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
+        report.topics = await self._own_topics_to_tier()
+        if not validate_only:
+            changes = [AlterTopicSettings(name=each, set={"tier": "on"}) for each in report.topics]
+            for name, error in (await self.alter_settings_of_topics(changes)).outcomes.failed.items():
+                report.topics.remove(name)
+                report.details.append(NOT_TIERED(topic=name, why=error.message))
+        return report
+
+    async def adopt_bucket(self, *, validate_only: bool = False, timeout_ms: int | None = None) -> None:
+        """After a forced recovery or a rebuild, take over the bucket with its newer records and deletions.
+
+        No other cluster with the same id may still be using it. Returns when the tiered partitions that have
+        a leader take writes again. Raises InvalidRequestError if the cluster has chosen otherwise.
+        """
+        request = await self._add_choice(EnableTierRequest(), BUCKET_ADOPTED)
+        await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
+
+    async def ignore_bucket(self, *, validate_only: bool = False, timeout_ms: int | None = None) -> None:
+        """Like `adopt_bucket`, but ignore what the bucket has got since, and continue in a new folder of it.
+
+        The leaders then copy there the records that their disks lack. Nothing in the old folder is changed.
+        """
+        request = await self._add_choice(EnableTierRequest(), BUCKET_IGNORED)
+        await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
+
+    async def repair_tier(
+        self,
+        topics: Iterable[str] = (),
+        *,
+        deep: bool = False,
+        plan: TierReport | None = None,
+        validate_only: bool = False,
+        timeout_ms: int | None = None,
+    ) -> TierReport:
+        """Replace the missing and damaged objects of these topics (default: all) from the leaders' disks.
+
+        `deep` has the leaders download every object, to find damage that no reader has met. Records that no
+        disk has either are given up only if `plan`, the result of a call with `validate_only`, lists them;
+        only its partitions are then repaired. Raises TimedOutError if leaders keep failing for `timeout_ms`.
+        """
+        await self._check_recovery_level()
+        status = await self.describe_tier(topics)
+        if status.is_held:
+            raise InvalidRequestError(status.bucket_problems[0])
+        found = {TopicPartition(each.topic, each.partition): () for each in status.partitions}
+        return await repair(
+            self._client,
+            found if plan is None else planned(plan),
+            deep=deep,
+            validate_only=validate_only,
+            patience_s=self._wait_s(timeout_ms),
+        )
+
+    async def _own_topics_to_tier(self) -> list[str]:
+        """Finding them takes a consumer of compacted topics, so the public `Admin` does that."""
+        return []
+
+    async def _add_choice(
+        self, request: EnableTierRequest, choice: BucketChoice.ValueType
+    ) -> EnableTierRequest:
+        await self._check_recovery_level()
+        request.choice, request.folder_token = choice, new_token(self._client.rng)
+        return request
+
+    async def _check_recovery_level(self) -> None:
+        if (level := (await self.describe_cluster()).feature_level) < BUCKET_RECOVERY_FEATURE_LEVEL:
+            raise UnsupportedFeatureError(
+                f"this needs feature level {BUCKET_RECOVERY_FEATURE_LEVEL}, and the cluster is at {level}: "
+                "raise it with `streamctl cluster upgrade`"
+            )
+
+    async def _change_bucket(
+        self, request: EnableTierRequest, *, validate_only: bool, timeout_ms: int | None
+    ) -> None:
+        request.validate_only = validate_only
+        store = (await self._ask(Target.ACTIVE, methods.ENABLE_TIER, request)).store
         if validate_only:
             return
 
         async def obstacles() -> list[str]:
-            status = await self._tier_status(await self._describe_tier([], all_topics=False), [])
-            return status.bucket_problems if status.url == request.url else ["the URL is not in effect yet"]
+            status = await self.describe_tier()
+            if (status.url, status.folder) != (store.url, store.folder or status.cluster_id):
+                return ["the change is not in effect yet"]
+            waiting = (it for it in status.partitions if it.state == "waiting")
+            return status.bucket_problems or [f"{it.topic}-{it.partition}: {it.detail}" for it in waiting]
 
-        await self._until(obstacles, f"{request.url} is stored, but not all brokers could use it", timeout_ms)
+        await self._until(obstacles, f"{store.url} is stored, but not all brokers could use it", timeout_ms)
 
     async def describe_tier(self, topics: Iterable[str] = ()) -> TierStatus:
         """Return the bucket, and the sizes and uploads of these topics (default: all that are tiered).
@@ -130,10 +224,12 @@ class TierAdmin(ClusterAdmin):
         return next((each for each in described.topics if each.topic_id == topic.topic_id), None)
 
     async def _tier_status(self, described: DescribeTierResponse, topic_ids: Sequence[bytes]) -> TierStatus:
-        if not described.store.url:
+        cluster = await self.describe_cluster()
+        may_have_lost_it = cluster.cluster_epoch > 1 and cluster.feature_level >= TIER_FEATURE_LEVEL
+        if not described.store.url and not may_have_lost_it:
             return tier_status(described, {})
         request = DescribeUploadsRequest(topic_ids=topic_ids)
-        alive = [each.broker_id for each in (await self.describe_cluster()).brokers if not each.fenced]
+        alive = [each.broker_id for each in cluster.brokers if not each.fenced]
         addresses = await self.broker_addresses()
 
         async def report(address: str) -> DescribeUploadsResponse | StreamkeepError:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, TopicTier
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsResponse, PartitionUploads
@@ -21,8 +22,8 @@ OVERDUE_MS: Final = 600_000
 class PartitionTier:
     """One tiered partition. The fields that only its leader knows are None if no leader reported them.
 
-    `state` is ok, off, retrying, overdue, failing, unreadable, sweep-stopped or unknown. `detail` gives the
-    cause.
+    `state` is ok, off, retrying, moving, overdue, failing, unreadable, waiting, sweep-stopped or unknown.
+    `detail` gives the cause.
     """
 
     topic: str
@@ -40,7 +41,7 @@ class PartitionTier:
 
     @property
     def has_problem(self) -> bool:
-        return self.state not in ("ok", "off", "retrying")
+        return self.state not in ("ok", "off", "retrying", "moving")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,10 +58,18 @@ class TierStatus:
     has_marker: bool = False
     brokers: Mapping[int, str] = field(default_factory=dict)
     partitions: Sequence[PartitionTier] = ()
+    folder: str = ""
+    """The cluster's folder in the bucket."""
+    is_held: bool = False
+    """Whether the cluster was recovered, and has yet to be told to adopt or to ignore its bucket."""
+    sweep_problem: str = ""
+    """Why a deleted topic is still in the bucket after the delete delay."""
 
     @property
     def bucket_problems(self) -> list[str]:
         """Why the bucket is not known to be usable by every broker."""
+        if self.is_held:
+            return [HELD]
         found = [f"broker {number}: {problem}" for number, problem in self.brokers.items() if problem]
         if found or self.url is None:
             return found
@@ -71,21 +80,32 @@ class TierStatus:
     @property
     def is_healthy(self) -> bool:
         """Whether every broker can use the bucket, and every leader has reported no problem."""
-        return not self.bucket_problems and not any(each.has_problem for each in self.partitions)
+        troubled = any(each.has_problem for each in self.partitions)
+        return not (self.bucket_problems or self.sweep_problem or troubled)
 
 
 def tier_status(
     described: DescribeTierResponse, reports: Mapping[int, DescribeUploadsResponse | StreamkeepError]
 ) -> TierStatus:
     """Combine the coordinators' description with each unfenced broker's report or error."""
-    if not described.store.url:
-        return TierStatus(described.cluster_id)
     answered = [each for each in reports.values() if not isinstance(each, StreamkeepError)]
     # A deposed leader may still report a partition. Its successor is at least as far.
     claims = sorted(
         (each for report in answered for each in report.partitions), key=lambda it: it.high_watermark
     )
     uploads = {(each.topic_id, each.partition): each for each in claims}
+    partitions = [each for topic in described.topics for each in _partitions(topic, uploads)]
+    # Only their logs know of the tiered partitions that a forced recovery has forgotten.
+    known = {(each.topic, each.partition) for each in partitions}
+    forgotten = (
+        it for it in uploads.values() if it.recovery_problem and (it.topic, it.partition) not in known
+    )
+    partitions += (
+        _reported(it.topic, it, is_on=False)
+        for it in sorted(forgotten, key=lambda it: (it.topic, it.partition))
+    )
+    if not described.store.url:
+        return TierStatus(described.cluster_id, partitions=partitions)
     return TierStatus(
         described.cluster_id,
         described.store.url,
@@ -93,7 +113,10 @@ def tier_status(
         described.store.last_backup_ms or None,
         bool(described.store.marker),
         {number: _bucket_problem(report) for number, report in sorted(reports.items())},
-        [each for topic in described.topics for each in _partitions(topic, uploads)],
+        partitions,
+        described.store.folder or described.cluster_id,
+        is_held(described.store),
+        next((each.sweep_problem for each in answered if each.sweep_problem), ""),
     )
 
 
@@ -113,33 +136,37 @@ def _partitions(
             detail = "no leader has reported its uploads"
             yield PartitionTier(topic.name, number, "unknown", detail, pointer.end_offset, pointer.size_bytes)
             continue
-        state, detail = _state(report, is_on=topic.is_on)
-        yield PartitionTier(
-            topic.name,
-            number,
-            state,
-            detail,
-            report.uploaded_end_offset,
-            report.uploaded_bytes,
-            report.start_offset,
-            report.local_start_offset,
-            report.high_watermark,
-            report.local_bytes,
-            report.pending_bytes,
-            report.overdue_ms,
-        )
+        yield _reported(topic.name, report, is_on=topic.is_on)
+
+
+def _reported(topic: str, report: PartitionUploads, *, is_on: bool) -> PartitionTier:
+    return PartitionTier(
+        topic,
+        report.partition,
+        *_state(report, is_on=is_on),
+        report.uploaded_end_offset,
+        report.uploaded_bytes,
+        report.start_offset,
+        report.local_start_offset,
+        report.high_watermark,
+        report.local_bytes,
+        report.pending_bytes,
+        report.overdue_ms,
+    )
 
 
 def _state(report: PartitionUploads, *, is_on: bool) -> tuple[str, str]:
     """Return the gravest state that applies, and all causes."""
     detail = "; ".join(filter(None, (report.read_problem, report.problem, report.sweep_problem)))
     is_retrying = bool(report.problem) and 0 < report.overdue_ms < RETRYING_MS
-    if report.read_problem:
-        return "unreadable", detail
+    if report.recovery_problem or report.read_problem:
+        return ("waiting", report.recovery_problem) if report.recovery_problem else ("unreadable", detail)
     if report.problem and not is_retrying:
         return "failing", detail
     if report.sweep_problem:
         return "sweep-stopped", detail
+    if report.is_moving:
+        return "moving", detail or "its objects are being copied to the cluster's new folder"
     if report.overdue_ms >= OVERDUE_MS:
         return "overdue", "uploads are slower than writes; check tier_upload_rate_bytes and the network"
     return ("retrying" if is_retrying else "ok" if is_on else "off"), detail

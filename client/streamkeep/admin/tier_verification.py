@@ -18,7 +18,7 @@ from streamkeep_common.seams.bucket import (
 )
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.tasks import start_task
-from streamkeep_common.tier.manifests import covered_by, decode_manifest
+from streamkeep_common.tier.manifests import covered_by, load_manifest
 from streamkeep_common.tier.names import BACKUPS_FOLDER, partition_folder, topic_folder_name
 from streamkeep_common.tier.objects import check_object
 from streamkeep_common.tier.sealing import DamagedObjectError, unseal
@@ -82,6 +82,7 @@ class Verifier:
         self._current = current
         self._clock = clock
         self._on_progress = on_progress
+        self._folder = described.store.folder or described.cluster_id
         self._result = TierVerification(bucket.url, deep)
         self._total_bytes = sum(each.size_bytes for topic in described.topics for each in topic.pointers)
         self._done_bytes = 0
@@ -103,10 +104,10 @@ class Verifier:
         return self._result
 
     async def _check_marker(self) -> None:
-        cluster_id, marker = self._described.cluster_id, self._described.store.marker
+        marker = self._described.store.marker
         if not marker:
             raise UnavailableError("no broker has written to the bucket yet; see `streamctl tier status`")
-        key = f"{cluster_id}/{marker}"
+        key = f"{self._folder}/{marker}"
         try:
             unseal(TierMarker, await self._ask(partial(self._bucket.get, key)), key)
         except _FAULTS as error:
@@ -140,7 +141,8 @@ class Verifier:
         return found
 
     async def _check(self, topic: TopicTier, pointer: TierRecord, intact: set[str]) -> TierVerification:
-        folder = partition_folder(self._described.cluster_id, topic.name, topic.topic_id, pointer.partition)
+        cluster_folder = pointer.folder or self._described.cluster_id
+        folder = partition_folder(cluster_folder, topic.name, topic.topic_id, pointer.partition)
         found = TierVerification(self._result.url, self._result.deep, partitions=1)
         sizes = {each.name: each.size for each in await self._ask(partial(self._bucket.list_objects, folder))}
 
@@ -150,11 +152,11 @@ class Verifier:
 
         key = f"{folder}/{pointer.manifest}"
         try:
-            entries = await self._entries(key, pointer) if pointer.manifest else []
+            entries = await self._entries(key, pointer, sizes) if pointer.manifest else []
         except _FAULTS as error:
-            fault(key, error, pointer.start_offset, pointer.end_offset)
+            if pointer.start_offset < pointer.end_offset:
+                fault(key, error, pointer.start_offset, pointer.end_offset)
             return found
-        sizes.pop(key, None)
         for entry in entries:
             key = f"{folder}/{entry.name}"
             listed_size = sizes.pop(key, None)
@@ -169,9 +171,12 @@ class Verifier:
         found.unreferenced_objects, found.unreferenced_bytes = len(sizes), sum(sizes.values())
         return found
 
-    async def _entries(self, key: str, pointer: TierRecord) -> list[TierEntry]:
-        manifest = decode_manifest(await self._ask(partial(self._bucket.get, key)), key)
-        return list(covered_by(manifest, pointer).objects)
+    async def _entries(self, key: str, pointer: TierRecord, unreferenced: dict[str, int]) -> list[TierEntry]:
+        async def get(part: str) -> bytes:
+            unreferenced.pop(part, None)
+            return await self._ask(partial(self._bucket.get, part))
+
+        return list(covered_by((await load_manifest(get, key)).manifest, pointer).objects)
 
     async def _check_object(self, key: str, entry: TierEntry, listed_size: int | None) -> None:
         if listed_size not in (None, entry.size_bytes):
@@ -187,10 +192,8 @@ class Verifier:
         described = self._described
         known = {BACKUPS_FOLDER, *(each.folder for each in described.deleted_folders)}
         known.update(topic_folder_name(each.name, each.topic_id) for each in described.topics)
-        folders = await self._ask(partial(self._bucket.list_folders, described.cluster_id))
-        self._result.unknown_folders = [
-            f"{described.cluster_id}/{each}" for each in folders if each not in known
-        ]
+        folders = await self._ask(partial(self._bucket.list_folders, self._folder))
+        self._result.unknown_folders = [f"{self._folder}/{each}" for each in folders if each not in known]
 
     async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
         waits_s = iter(_RETRY_WAITS_S)

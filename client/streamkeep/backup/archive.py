@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Container, Iterable
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, Self, TypeVar
 
-from streamkeep.backup import stored
-from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of
+from streamkeep.backup import findings, stored
+from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of, salvaged_pieces
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, UnreadableObjectError
 from streamkeep.mirror.frames import Chunk
 from streamkeep.mirror.points import partitions_of
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import CorruptLogError
+from streamkeep_common.errors import CorruptDataError, CorruptLogError
+from streamkeep_common.findings import Finding
+from streamkeep_common.findings import listed as listed_names
+from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams.bucket import (
     Bucket,
@@ -28,15 +32,19 @@ from streamkeep_common.seams.bucket import (
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.tasks import run_together
-from streamkeep_common.tier.manifests import covered_by, decode_manifest
+from streamkeep_common.tier import salvage
+from streamkeep_common.tier.manifests import Loaded, covered_by, load_manifest
 from streamkeep_common.tier.names import (
     BACKUPS_FOLDER,
+    is_marker_name,
     parse_manifest_name,
     partition_folder,
     topic_folder_name,
 )
 from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.records_pb2 import LogSegment
 from streamkeep_proto.v1.tier_pb2 import TierManifest
 
 AT_ONCE: Final = 4
@@ -88,8 +96,13 @@ class Archive:
         except BucketError as error:
             raise BackupError(str(error), advice="Check the bucket's URL, options and keys.") from None
 
-    async def find(self, name: str | None = None, *, at_ms: int | None = None) -> Backup:
-        """Return the backup `name`, or the newest one up to `at_ms`. A damaged one is never passed over."""
+    async def find(
+        self, name: str | None = None, *, at_ms: int | None = None, topics: Collection[str] | None = None
+    ) -> Backup:
+        """Return the backup `name`, or the newest one up to `at_ms`. A damaged one is never passed over.
+
+        With `topics`, partial backups are passed over for one that has them all; none stands for all topics.
+        """
         if name is not None and at_ms is not None:
             raise ValueError("choose a backup either by its name or by a time")
         listed = [each for each in await self._listing() if name in (None, each.name)]
@@ -98,18 +111,50 @@ class Archive:
                 f"{self.bucket.url} has backups of several clusters: {' '.join(folders)}",
                 advice="Add one cluster's folder to the URL, or name a backup.",
             )
-        for second_ms in sorted({it.second_ms for it in listed if at_ms is None or it.second_ms <= at_ms})[
-            ::-1
-        ]:
-            backups = [await self._open(each) for each in listed if each.second_ms == second_ms]
-            if backups := [each for each in backups if at_ms is None or each.info.time_ms <= at_ms]:
-                return max(backups, key=lambda each: each.info.time_ms)
-        which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
-        raise BackupError(f"{self.bucket.url} has no backup{which}")
+        partial_ones: list[Backup] = []
+        async with aclosing(self._newest_first(listed, at_ms)) as backups:
+            async for backup in backups:
+                info = backup.info
+                if topics is None or not info.is_partial or (topics and set(topics) <= set(info.topics)):
+                    backup.findings += (findings.PASSED_OVER(item=it.info.name) for it in partial_ones)
+                    if topics is not None and not topics and not backup.stored.HasField("scope"):
+                        await _compare_with_next(backup, backups)
+                    return backup
+                partial_ones.append(backup)
+        if not partial_ones:
+            which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
+            raise BackupError(f"{self.bucket.url} has no backup{which}")
+        newest = partial_ones[0]
+        lacking = listed_names(newest.stored.scope.left_out) or "topics that ACLs hid"
+        newest.findings.append(findings.PARTIAL(item=newest.info.name, lacking=lacking))
+        return newest
 
-    async def forget(self, cluster_id: str, *, before_ms: int) -> None:
-        """Delete the cluster's backups that are older than `before_ms`. Their records are the brokers'."""
-        for each in await self._listing_of(cluster_id + "/"):
+    async def has_whole_backup(self, folder: str) -> bool:
+        """Return whether a cluster's folder has a backup that is not partial."""
+        async with aclosing(self._newest_first(await self._listing_of(folder + "/"), None)) as backups:
+            async for backup in backups:
+                if not backup.info.is_partial:
+                    return True
+        return False
+
+    async def _newest_first(self, listed: list[_Listed], at_ms: int | None) -> AsyncGenerator[Backup, None]:
+        seconds = {it.second_ms for it in listed if at_ms is None or it.second_ms <= at_ms}
+        for second_ms in sorted(seconds, reverse=True):
+            backups = [await self._open(each) for each in listed if each.second_ms == second_ms]
+            for backup in sorted(backups, key=lambda each: -each.info.time_ms):
+                if at_ms is None or backup.info.time_ms <= at_ms:
+                    yield backup
+
+    async def is_in_use(self, folder: str) -> bool:
+        """Return whether brokers keep their objects in this folder."""
+        listing = await self.request(
+            partial(self.bucket.list_objects, folder.removesuffix("/")), is_first=True
+        )
+        return any(is_marker_name(each.name.removeprefix(folder)) for each in listing)
+
+    async def forget(self, folder: str, *, before_ms: int) -> None:
+        """Delete a folder's backups that are older than `before_ms`. Their records are the brokers'."""
+        for each in await self._listing_of(folder + "/"):
             if each.second_ms + 1_000 <= before_ms:
                 await self.request(partial(self.bucket.delete, each.folder + stored.key_of(each.name)))
 
@@ -163,6 +208,16 @@ class Archive:
         return {each for each in keys if parse_manifest_name(each.rpartition("/")[2])}
 
 
+async def _compare_with_next(backup: Backup, older: AsyncGenerator[Backup, None]) -> None:
+    """Look for a sign that a backup of an earlier release is partial."""
+    with suppress(UnreadableObjectError):  # that one is not needed
+        before = await anext(older, None)
+        if before is not None and (lacking := set(before.info.topics).difference(backup.info.topics)):
+            backup.findings.append(
+                findings.MAY_BE_PARTIAL(item=backup.info.name, lacking=listed_names(lacking))
+            )
+
+
 class _Listed(NamedTuple):
     folder: str
     name: str
@@ -184,18 +239,20 @@ class Backup:
         self.info = stored.info_of(name, backup)
         self.url = f"{archive.bucket.url}/{folder}".removesuffix("/")
         self.partitions = dict(partitions_of(backup.point))
+        self.findings: list[Finding] = []
+        """What to know about why `Archive.find` has chosen it."""
+        self.folder = folder
         self._archive = archive
-        self._folder = folder
         self._topics = {
             it.topic: (it.topic_id, saved)
             for it, saved in zip(backup.point.topics, backup.topics, strict=True)
         }
 
     async def get(self, key: str) -> bytes:
-        return await self._archive.request(partial(self._archive.bucket.get, self._folder + key))
+        return await self._archive.request(partial(self._archive.bucket.get, self.folder + key))
 
     async def put(self, key: str, data: bytes) -> None:
-        await self._archive.request(partial(self._archive.bucket.put, self._folder + key, data))
+        await self._archive.request(partial(self._archive.bucket.put, self.folder + key, data))
 
     async def store(self) -> None:
         """Write the backup's own object, which makes it visible."""
@@ -221,20 +278,48 @@ class Backup:
         """Return the objects with the partition's records, in order. Raises BackupError if they do not match
         the restore point.
 
-        With `may_lack_manifest`, an unreadable manifest gives one unreadable piece for all the records.
+        With `may_lack_manifest`, the objects of an unreadable manifest are found by reading them all.
         """
         point, key = self.partitions[partition], self.manifest_name(partition)
         if not key:
             return []
         pointer = self._topics[partition.topic][1].pointers[partition.partition]
         try:
-            manifest = covered_by(await self._manifest(key), pointer)
+            manifest = covered_by((await self._manifest(key)).manifest, pointer)
         except UnreadableObjectError as error:
-            whole = Piece(partition, key, None, point.log_start_offset, point.end_offset, error.message)
             if may_lack_manifest:
-                return [whole]
-            raise whole.error(error.message) from None
+                found = await self._salvage(partition, pointer)
+                return salvaged_pieces(partition, self._folder_of(partition), found, point, error.message)
+            failure = Piece(partition, key, None, point.log_start_offset, point.end_offset).error(
+                error.message
+            )
+            failure.advice = "Put the manifest back, or restore with --skip-missing, which finds the objects."
+            raise failure from None
         return pieces_of(partition, self._folder_of(partition), manifest, point)
+
+    async def _salvage(self, partition: TopicPartition, pointer: TierRecord) -> TierManifest:
+        archive, folder, found = self._archive, self._folder_of(partition), []
+        listing = await archive.request(partial(archive.bucket.list_objects, self.folder + folder))
+        for name in salvage.candidates((each.name.rpartition("/")[2] for each in listing), pointer):
+            with suppress(UnreadableObjectError, CorruptLogError):  # its offsets are then a gap
+                found.append(salvage.examine(await self.get(f"{folder}/{name}"), name, 0))
+        return salvage.salvaged(found, pointer)
+
+    async def manifest_keys(self, partition: TopicPartition) -> list[str]:
+        """Return the keys of the partition's manifest and of its bases."""
+        key, folder = self.manifest_name(partition), self._folder_of(partition)
+        return [f"{folder}/{each.name}" for each in (await self._manifest(key)).parts] if key else []
+
+    async def rows(self, topic: str) -> dict[bytes, bytes]:
+        """Return the latest value of each key in a small topic's first partition, as far as it is intact."""
+        rows: dict[bytes | None, bytes | None] = {}
+        with suppress(UnreadableObjectError, CorruptDataError):  # a restore reports that when it gets there
+            for piece in await self.pieces(TopicPartition(topic, 0)) if topic in self._topics else ():
+                frames = b"".join(each.frames for each in (await self.read(piece)).chunks)
+                for batch in (each for each in LogSegment.FromString(frames).batches if each.record_count):
+                    columns = decode_batch(batch)
+                    rows.update(zip(columns.keys or (), columns.values, strict=False))
+        return {key: value for key, value in rows.items() if key is not None and value is not None}
 
     async def with_added_partitions(self, topics: Container[str]) -> tuple[Backup, dict[str, int]]:
         """Return a backup that also has, as empty ones, the partitions that `topics` got after it was made.
@@ -246,7 +331,7 @@ class Backup:
 
         async def grow(number: int) -> None:
             point, saved = backup.point.topics[number], backup.topics[number]
-            folder = self._folder + topic_folder_name(point.topic, point.topic_id)
+            folder = self.folder + topic_folder_name(point.topic, point.topic_id)
             names = await archive.request(partial(archive.bucket.list_folders, folder))
             count = max((int(each) + 1 for each in names if _PARTITION.fullmatch(each)), default=0)
             while len(point.partitions) < count:
@@ -255,20 +340,20 @@ class Backup:
                 grown[point.topic] = count
 
         await in_parallel(grow, [at for at, each in enumerate(backup.point.topics) if each.topic in topics])
-        return Backup(archive, self._folder, self.info.name, backup), dict(sorted(grown.items()))
+        return Backup(archive, self.folder, self.info.name, backup), dict(sorted(grown.items()))
 
     async def with_later_pieces(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
         """Return `pieces`, and the objects that were uploaded after the partition's restore point."""
         folder, point = self._folder_of(partition), self.partitions[partition]
         listing = await self._archive.request(
-            partial(self._archive.bucket.list_objects, self._folder + folder)
+            partial(self._archive.bucket.list_objects, self.folder + folder)
         )
         names = manifests_in(each.name.rpartition("/")[2] for each in listing)
         by_token, newest_first = {each.token: each for each in names}, []
         oldest = self._topics[partition.topic][1].pointers[partition.partition].generation
         name = by_token.pop(names[0].token) if names else None
         while name is not None and name.generation >= oldest:
-            newest_first.append(manifest := await self._manifest(f"{folder}/{name}"))
+            newest_first.append(manifest := (await self._manifest(f"{folder}/{name}")).manifest)
             # A compacted topic's newest manifest may lack tombstones that an earlier one has.
             if manifest.start_offset <= point.end_offset and manifest.compacted_end <= point.end_offset:
                 break
@@ -281,10 +366,10 @@ class Backup:
             return []
         archive, found = self._archive, []
         listing = await archive.request(
-            partial(archive.bucket.list_objects, self._folder + self._folder_of(partition))
+            partial(archive.bucket.list_objects, self.folder + self._folder_of(partition))
         )
         sizes = {each.name: each.size for each in listing}
-        for piece in (each for each in pieces if sizes.get(self._folder + each.name) != each.size_bytes):
+        for piece in (each for each in pieces if sizes.get(self.folder + each.name) != each.size_bytes):
             try:
                 await self.read(piece)  # The listing may lag.
             except UnreadableObjectError as error:
@@ -301,9 +386,11 @@ class Backup:
         except (UnreadableObjectError, CorruptLogError) as error:
             raise piece.error(error.message) from None
 
-    async def _manifest(self, key: str) -> TierManifest:
+    async def _manifest(self, key: str) -> Loaded:
         try:
-            return decode_manifest(await self.get(key), f"{self.url}/{key}")
+            return await load_manifest(
+                lambda it: self.get(it.removeprefix(f"{self.url}/")), f"{self.url}/{key}"
+            )
         except CorruptLogError as error:
             raise UnreadableObjectError(error.message) from None
 

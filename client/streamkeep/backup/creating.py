@@ -8,7 +8,9 @@ from fnmatch import fnmatchcase
 from functools import partial
 from typing import Final
 
-from streamkeep.backup import stored, tiers
+from streamkeep.admin.settings import carried_settings
+from streamkeep.applications import untiered_own_topics
+from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
 from streamkeep.backup.pieces import MismatchError
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
@@ -16,7 +18,6 @@ from streamkeep.client import Client
 from streamkeep.mirror.catalog import describe_topics
 from streamkeep.mirror.cluster_source import source_topic
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
-from streamkeep.mirror.operations.plans import listed
 from streamkeep.mirror.operations.readiness import QUEUE_STATE_BYTES
 from streamkeep.mirror.operations.steps import admin_of
 from streamkeep.mirror.planning import is_tiered
@@ -25,12 +26,14 @@ from streamkeep.mirror.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError
+from streamkeep_common.findings import listed
 from streamkeep_common.image.access import acl_to_record, quota_to_record
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.seams.bucket import BucketOpener
 from streamkeep_common.seams.buckets import opening
-from streamkeep_proto.v1.backup_pb2 import StoredBackup
-from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
+from streamkeep_common.settings.topic import TIER_SETTINGS
+from streamkeep_proto.v1.backup_pb2 import BackupScope, StoredBackup
+from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
 
@@ -66,20 +69,22 @@ async def create_backup(
         creation = _Creation(client, archive, topics, exclude, progress)
         await creation.select()
         ending = LeaseBackupRequest(lease_id=client.rng.randbytes(ID_BYTES))
+        is_made = False
         try:
             await tiers.lease(
                 client, LeaseBackupRequest(lease_id=ending.lease_id, duration_ms=round(wait_s * 1_000))
             )
             backup = await creation.run(wait_s)
-            ending.is_complete = True
+            is_made = True
+            ending.is_complete = await _counts(archive, backup)
         finally:
             try:
-                await tiers.lease(client, ending, timeout_s=None if ending.is_complete else _RELEASE_S)
+                await tiers.lease(client, ending, timeout_s=None if is_made else _RELEASE_S)
             except StreamkeepError as error:
                 _logger.warning(
                     "could not end the backup's lease, which expires within %g s: %s", wait_s, error
                 )
-        await _forget_expired(client, archive, backup.info)
+        await _forget_expired(client, archive, backup)
         return backup.info
 
 
@@ -100,12 +105,13 @@ class _Creation:
         self._exclude = exclude
         self._progress = progress
         self._mirrors: list[str] = []
+        self._described: dict[str, TopicInfo] = {}
         self._waiting: Collection[TopicPartition] = ()
         self._last_error = ""
 
     async def select(self) -> list[SourceTopic]:
         """Return the selected topics. Raises BackupError if any of them cannot be backed up."""
-        found = await describe_topics(self._client, lambda each: self._selects(each.name))
+        found = self._described = await describe_topics(self._client, lambda each: self._selects(each.name))
         if unmatched := [it for it in self._patterns if not any(fnmatchcase(name, it) for name in found)]:
             raise BackupError(f"no topic matches {listed(unmatched)}", advice="Check the names and the ACLs.")
         # The end of a mirror may divide its source's transactions.
@@ -115,10 +121,21 @@ class _Creation:
             raise BackupError("there is no topic to back up", advice="Mirrors are backed up in their source.")
         if local := [each.name for each in topics if not is_tiered(found[each.name])]:
             raise BackupError(
-                f"these topics have tier=off: {listed(local)}",
-                advice="Run `streamctl topic alter TOPIC --set tier=on`, or leave them out with --exclude.",
+                f"these topics have tier=off: {listed(local)}", advice=await self._advice(local)
             )
         return topics
+
+    async def _advice(self, local: Collection[str]) -> str:
+        """Say how to tier these topics. Leaving out an application's own would divide it."""
+        own = set(await untiered_own_topics(self._client, admin_of(self._client))).intersection(local)
+        others = (
+            "run `streamctl topic alter TOPIC --set tier=on`, tier all topics with `streamctl cluster "
+            "defaults --set tier=on`, or leave them out with --exclude."
+        )
+        if not own:
+            return f"Either {others}"
+        enable = f"Run `streamctl tier enable {self._archive.bucket.url}`, which tiers {listed(own)}."
+        return enable if len(own) == len(local) else f"{enable} For the others, {others}"
 
     async def run(self, wait_s: float) -> Backup:
         try:
@@ -159,24 +176,24 @@ class _Creation:
         topics = {each.name: each for each in await self.select()}
         if not covers(point, topics.values()) or len(topics) != len(point.topics):
             return None
-        content = await self._describe(point, topics, await self._upload(point))
-        backup = Backup(
-            self._archive, point.cluster_id + "/", stored.new_name(point.time_ms, client.rng), content
-        )
+        own = (await tiers.describe_tier(client)).store.folder
+        folder = f"{own or point.cluster_id}/"
+        content = await self._describe(point, topics, await self._upload(point, own))
+        backup = Backup(self._archive, folder, stored.new_name(point.time_ms, client.rng), content)
 
         async def check(partition: TopicPartition) -> None:
             pieces = await backup.pieces(partition)
             for absence in await backup.absences(partition, pieces):
                 raise BackupError(
                     f"no backup was made, because {absence}",
-                    advice="Put the object back from a copy, delete these records, or --exclude the topic.",
+                    advice="Put the object back from a copy, or run `streamctl tier repair`.",
                 )
             content.size_bytes += sum(each.size_bytes for each in pieces)
 
         await in_parallel(check, backup.partitions)
-        return Backup(self._archive, point.cluster_id + "/", backup.info.name, content)
+        return Backup(self._archive, folder, backup.info.name, content)
 
-    async def _upload(self, point: RestorePoint) -> dict[TopicPartition, TierRecord]:
+    async def _upload(self, point: RestorePoint, folder: str) -> dict[TopicPartition, TierRecord]:
         """Return the first pointer that is seen to reach the point, for each partition that has records."""
         ends = {
             each: at.end_offset for each, at in partitions_of(point) if at.log_start_offset < at.end_offset
@@ -193,7 +210,8 @@ class _Creation:
                     raise UnknownTopicError(f"topic {topic.name} was deleted during the backup")
                 for pointer in topic.pointers:
                     each = TopicPartition(topic.name, pointer.partition)
-                    if each in ends and pointer.end_offset >= ends[each]:
+                    is_moving = pointer.manifest and pointer.folder != folder
+                    if each in ends and pointer.end_offset >= ends[each] and not is_moving:
                         if not pointer.manifest:
                             raise MismatchError(f"the records of {each} were deleted during the backup")
                         pointers[each] = pointer
@@ -221,23 +239,33 @@ class _Creation:
             backup.topics.add(
                 origin_id=topic.origin_id,
                 generation=topic.generation,
-                settings={**topic.settings, "tier": "on"},
+                settings=_settings_of(self._described[each.topic]),
+                kafka_configs=self._described[each.topic].kafka_configs,
                 pointers=[
                     pointers.get(TopicPartition(topic.name, at), TierRecord())
                     for at in range(len(each.partitions))
                 ],
             )
+        await self._add_omissions(backup, topics)
+        return backup
+
+    async def _add_omissions(self, backup: StoredBackup, selected: Collection[str]) -> None:
+        point = backup.point
+        unselected = await describe_topics(
+            self._client, lambda it: not (_is_local(it.name) or self._selects(it.name))
+        )
+        left_out = [name for name, each in unselected.items() if not source_topic(each).mirror_of]
+        hidden = await self._hidden_topics() if backup.acls else []
+        backup.scope.CopyFrom(BackupScope(left_out=left_out, has_hidden_topics=bool(hidden)))
+        backup.warnings.extend([*hidden, *await units.divided_by_backup(self._client, selected, left_out)])
         if self._mirrors:
             backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")
-        if backup.acls:
-            backup.warnings.extend(await self._hidden_topics())
         if point.hidden_groups:
             backup.warnings.append(
                 f"the backup leaves out {point.hidden_groups} groups that ACLs hid from it"
             )
         if large := [it.group for it in point.groups if it.HasField("queue") and not it.is_queue_whole]:
             backup.warnings.append(f"the queues {listed(large)} were too large, and may repeat finished jobs")
-        return backup
 
     async def _hidden_topics(self) -> list[str]:
         """Warn of the topics that this client may not describe. It can learn only the tiered ones' names."""
@@ -254,16 +282,36 @@ class _Creation:
         return warnings
 
     def _selects(self, topic: str) -> bool:
-        is_local = topic.startswith((STATE_PREFIX, DRILL_PREFIX))
         is_wanted = any(map(partial(fnmatchcase, topic), self._patterns or ["*"]))
-        return is_wanted and not is_local and not any(map(partial(fnmatchcase, topic), self._exclude))
+        return is_wanted and not _is_local(topic) and not any(map(partial(fnmatchcase, topic), self._exclude))
 
 
-async def _forget_expired(client: Client, archive: Archive, newest: BackupInfo) -> None:
+def _is_local(topic: str) -> bool:
+    return topic.startswith((STATE_PREFIX, DRILL_PREFIX))
+
+
+def _settings_of(topic: TopicInfo) -> dict[str, str]:
+    """Return the values in effect. A retention that a restore has suspended is saved as it will be."""
+    tiering = {it.name: it.value for it in topic.settings if it.name in TIER_SETTINGS and not it.is_default}
+    return carried_settings(topic) | tiering | plans.held_limits(topic)
+
+
+async def _counts(archive: Archive, backup: Backup) -> bool:
+    """Return whether the backup counts for the alert. Beside whole ones, a partial one does not."""
+    try:
+        return not backup.info.is_partial or not await archive.has_whole_backup(
+            backup.folder.removesuffix("/")
+        )
+    except BackupError as error:
+        _logger.warning("could not read the earlier backups: %s", error.message)
+        return False
+
+
+async def _forget_expired(client: Client, archive: Archive, newest: Backup) -> None:
     """Remove the backups whose objects the brokers may have deleted. A failure is only logged."""
     try:
         tier = await tiers.describe_tier(client)
-        before_ms = min(tier.time_ms - tier.store.delete_delay_ms, newest.time_ms)
-        await archive.forget(newest.cluster_id, before_ms=before_ms)
+        before_ms = min(tier.time_ms - tier.store.delete_delay_ms, newest.info.time_ms)
+        await archive.forget(newest.folder.removesuffix("/"), before_ms=before_ms)
     except StreamkeepError as error:
         _logger.warning("could not remove the expired backups: %s", error.message)

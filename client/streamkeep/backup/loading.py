@@ -69,7 +69,7 @@ class Loading:
         except UnreadableObjectError as error:
             if self._missing is None:
                 error.advice = (
-                    "The topics are still read-only. Put the object back and run the restore again, or add "
+                    "The topics still cannot be used. Put the object back and run the restore again, or add "
                     "--skip-missing to leave its records out."
                 )
                 raise

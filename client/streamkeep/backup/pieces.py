@@ -11,6 +11,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import CorruptBatchError
 from streamkeep_common.tier.manifests import epoch_at
 from streamkeep_common.tier.objects import check_object
+from streamkeep_common.tier.salvage import gaps
 from streamkeep_common.tier.sealing import DamagedObjectError, parsed
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 from streamkeep_proto.v1.tier_pb2 import TierEntry, TierManifest, TierObject
@@ -61,6 +62,23 @@ def pieces_of(
         raise MismatchError(
             f"manifest {folder}/{manifest.name} does not match the backup of {partition}: {why}"
         )
+    return _pieces(partition, folder, manifest, point)
+
+
+def salvaged_pieces(
+    partition: TopicPartition, folder: str, salvaged: TierManifest, point: PartitionPoint, problem: str
+) -> list[Piece]:
+    """Like `pieces_of`, for what was found without the manifest. Each gap is a piece with this `problem`."""
+    offsets = range(point.log_start_offset, point.end_offset)
+    lost = [
+        Piece(partition, folder, None, it.start, it.stop, problem) for it in gaps(salvaged.objects, offsets)
+    ]
+    return sorted(_pieces(partition, folder, salvaged, point) + lost, key=lambda each: each.start_offset)
+
+
+def _pieces(
+    partition: TopicPartition, folder: str, manifest: TierManifest, point: PartitionPoint
+) -> list[Piece]:
     return [
         Piece(
             partition, f"{folder}/{each.name}", each, each.base_offset, min(each.end_offset, point.end_offset)

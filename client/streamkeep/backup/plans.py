@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
+from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
-from streamkeep.mirror.operations.plans import listed
-from streamkeep_common.errors import StreamkeepError
-from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES, RESTORE_LINK_PREFIX, is_being_restored
+from streamkeep_common.findings import Finding, listed
+from streamkeep_common.mirroring import LOCAL_SETTINGS, RESTORE_LINK_PREFIX, is_being_restored
+from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
 from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings
 from streamkeep_common.topics import check_topic_name
 from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, TOPIC_MIRROR
+from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_RESTART,
+    TOPIC_FROZEN,
+    TOPIC_MIRROR,
+    TOPIC_WRITABLE,
+    HeldRetention,
+)
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
+
+NO_RETENTION: Final = {"retention_ms": "-1", "retention_bytes": "-1"}
 
 
 def link_name(backup: BackupInfo, *, latest: bool) -> str:
@@ -38,33 +48,53 @@ def new_names(backup: BackupInfo, topics: Collection[str], rename_to: str | None
     return dict.fromkeys([rename_to], *topics)
 
 
-def finished_topics(
+def foreign_topics(
     backup: StoredBackup, names: Mapping[str, str], existing: Mapping[str, TopicInfo], link: str
-) -> set[str]:
-    """Return the topics that this restore has finished. Raises BackupError if it did not create one."""
+) -> dict[str, TopicInfo]:
+    """Return those of the `existing` topics that this restore has not created or taken over."""
     ids = {each.topic: each.topic_id for each in backup.point.topics}
-    taken = {
-        name: each.mirror
+    return {
+        name: each
         for name, each in existing.items()
         if (each.mirror.link, each.mirror.peer_topic_id) != (link, ids[names[name]])
     }
-    if taken:
-        advice = (
-            "Nothing was changed. Delete them, choose others with --topic, or give one a new name with --as."
-        )
-        for other in taken.values():
-            if is_being_restored(other):
-                advice = (
-                    f"Repeat the unfinished {other.link} with its backup and options, or delete its topics."
-                )
-        raise BackupError(
-            f"a restore never overwrites a topic, and the cluster has {listed(taken)}", advice=advice
-        )
-    return {name for name, each in existing.items() if each.mirror.state not in MIRROR_STATES}
+
+
+def may_be_replaced(topic: TopicInfo, link: str) -> bool:
+    """Return whether the restore may take the topic over if it never had a record."""
+    mirror = topic.mirror
+    return mirror.state == TOPIC_WRITABLE or (mirror.state, mirror.link) == (TOPIC_FROZEN, link)
+
+
+def taken_error(taken: Collection[TopicInfo]) -> BackupError:
+    advice = "Nothing was changed. Delete them, choose others with --topic, or give one a new name with --as."
+    for other in (each.mirror for each in taken if is_being_restored(each.mirror)):
+        advice = f"Repeat the unfinished {other.link} with its backup and options, or delete its topics."
+    names = listed(each.name for each in taken)
+    return BackupError(f"a restore never overwrites a topic, and the cluster has {names}", advice=advice)
+
+
+def held_retention(backup: StoredBackup, source: str) -> HeldRetention | None:
+    """Return the limits by which the topic would delete records, if it has any."""
+    values = TopicSettings.of(next(_topics(backup, {source}))[1].settings)
+    if not values.deletes or values.retention_ms == values.retention_bytes == -1:
+        return None
+    return HeldRetention(retention_ms=values.retention_ms, retention_bytes=values.retention_bytes)
+
+
+def limits_of(held: HeldRetention) -> dict[str, str]:
+    return {"retention_ms": str(held.retention_ms), "retention_bytes": str(held.retention_bytes)}
+
+
+def held_limits(topic: TopicInfo) -> dict[str, str]:
+    """Return the settings that a restore has suspended, unless somebody has set a limit since."""
+    is_unlimited = NO_RETENTION.items() <= {each.name: each.value for each in topic.settings}.items()
+    is_held = topic.mirror.HasField("held_retention") and topic.mirror.state == TOPIC_WRITABLE
+    return limits_of(topic.mirror.held_retention) if is_held and is_unlimited else {}
 
 
 def new_topic(
-    backup: StoredBackup, source: str, name: str, link: str, *, starts: Mapping[int, int], now_ms: int
+    backup: StoredBackup, source: str, name: str, link: str, *, starts: Mapping[int, int]
 ) -> NewTopic:
     """Return the request that creates the mirror `name`. `starts` has the first offsets to append."""
     point, saved = next(_topics(backup, {source}))
@@ -72,9 +102,13 @@ def new_topic(
     settings = {
         key: value for key, value in saved.settings.items() if key not in LOCAL_SETTINGS - TIER_SETTINGS
     }
-    if _has_expired(settings, now_ms - backup.point.time_ms):
-        settings["retention_ms"] = "-1"
+    if held_retention(backup, source) is not None:
+        settings |= NO_RETENTION
     topic = NewTopic(name=name, partitions=len(point.partitions), settings=settings)
+    # A config that stands for a setting is only another spelling of its value, which may differ here.
+    topic.kafka_configs.update(
+        {key: it for key, it in saved.kafka_configs.items() if key not in TOPIC_CONFIGS}
+    )
     mirror = topic.mirror
     mirror.state, mirror.link, mirror.generation = TOPIC_MIRROR, link, saved.generation
     mirror.peer_cluster_id, mirror.peer_topic_id = backup.point.cluster_id, point.topic_id
@@ -104,44 +138,36 @@ def groups_point(backup: StoredBackup, names: Mapping[str, str]) -> RestorePoint
     return point
 
 
-def warnings(
+def topic_findings(
     backup: StoredBackup, names: Mapping[str, str], now_ms: int, *, latest: bool, is_tiered: bool
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yield what the operator should know before these topics are restored."""
-    topics = {point.topic: saved.settings for point, saved in _topics(backup, set(names.values()))}
-    if topics and 0 < backup.expires_ms <= now_ms:
-        yield "the backup has expired, so its cluster may delete its objects at any time"
-    if topics and latest:
-        yield (
-            "the records that were uploaded after the backup may include parts of transactions, and groups "
-            "will process them again"
-        )
-    if topics and not is_tiered:
-        yield "this cluster has no bucket, so the topics get tier=off and must fit on its disks"
-    if topics.keys() - names.keys():
-        yield "under a new name, the topic gets no group offsets and no queues, and counts as another topic"
-    if expired := [
-        name for name, each in topics.items() if _has_expired(each, now_ms - backup.point.time_ms)
-    ]:
-        yield (
-            f"the backup is older than the retention_ms of {listed(expired)}, which would delete all their "
-            "records immediately, so they get retention_ms=-1; set it again when you no longer need those"
-        )
+    if 0 < backup.expires_ms <= now_ms:
+        yield findings.EXPIRED()
+    if latest:
+        yield findings.LATEST()
+    if not is_tiered:
+        yield findings.NO_BUCKET()
+    for name, source in sorted(names.items()):
+        point, saved = next(_topics(backup, {source}))
+        if name != source:
+            yield findings.RENAMED(topic=name)
+        if TopicSettings.of(saved.settings).compacts and any(each.end_offset for each in point.partitions):
+            yield findings.NOT_COMPACTED(topic=name)
 
 
-def growth_warning(topic: str, partitions: int) -> str:
-    return (
-        f"partitions were added to {topic} after the backup, so it gets {partitions}, up to the last one "
-        "with uploads; groups have no offsets in the added ones"
-    )
-
-
-def _has_expired(settings: Mapping[str, str], age_ms: int) -> bool:
-    try:
-        values = TopicSettings.of(settings)
-    except StreamkeepError:  # Creating the topic reports the invalid setting.
-        return False
-    return values.deletes and 0 <= values.retention_ms < age_ms
+def retention_findings(
+    backup: StoredBackup, names: Mapping[str, str], *, is_recorded: bool
+) -> Iterator[Finding]:
+    """Yield the command that applies the retention again, or one for each topic if it is not recorded."""
+    held = {name: it for name in sorted(names) if (it := held_retention(backup, names[name])) is not None}
+    for name, each in held.items():
+        if is_recorded:
+            command = " ".join(["streamctl backup apply-retention", *(held if len(held) <= 5 else ())])
+        else:
+            limits = (f"--set {key}={value}" for key, value in limits_of(each).items())
+            command = " ".join([f"streamctl topic alter {name}", *limits])
+        yield findings.RETENTION_HELD(topic=name, command=command)
 
 
 def _topics(backup: StoredBackup, names: Collection[str]) -> Iterator[tuple[TopicPoint, BackupTopic]]:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.findings import Finding
 
 Progress = Callable[[int, int], None]
 """Called with the work done so far and its total: partitions while creating a backup, and otherwise bytes."""
@@ -44,6 +45,8 @@ class BackupInfo:
     problem: str = ""
     expires_ms: int | None = None
     """From when the brokers may delete its objects, by the delete delay at its creation. None for a copy."""
+    is_partial: bool = False
+    """Whether it lacks topics of its cluster, because they were not selected or ACLs hid them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +56,8 @@ class Verification:
     backup: BackupInfo
     objects: int
     problems: list[str]
+    details: list[Finding] = field(default_factory=list)
+    """What to know about the choice of this backup."""
 
 
 @dataclass(slots=True)
@@ -72,3 +77,5 @@ class RestoreReport:
     missing: list[str] = field(default_factory=list)
     """The objects that this run has left out because of `skip_missing`, with their offsets."""
     warnings: list[str] = field(default_factory=list)
+    details: list[Finding] = field(default_factory=list)
+    """The warnings and notices as data."""

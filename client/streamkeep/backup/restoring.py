@@ -11,26 +11,17 @@ from contextlib import aclosing, closing
 from functools import partial
 
 from streamkeep.admin.admin import Admin
-from streamkeep.admin.mirror_topics import create_mirror
-from streamkeep.backup import plans
+from streamkeep.backup import findings, groups, plans, tiers, units
+from streamkeep.backup import topics as mirrors
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
 from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
-from streamkeep.backup.tiers import tier_url
 from streamkeep.client import Client
 from streamkeep.mirror.acls import ACLS_AT_A_TIME
 from streamkeep.mirror.appending import MirrorAppends
 from streamkeep.mirror.catalog import describe_topics
-from streamkeep.mirror.operations.groups import move_groups
-from streamkeep.mirror.operations.plans import (
-    DEFAULT_SKIP,
-    MAX_SKIP,
-    Report,
-    change_to,
-    listed,
-    partitions_in,
-)
+from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to, partitions_in
 from streamkeep.mirror.operations.steps import (
     admin_of,
     apply,
@@ -39,12 +30,18 @@ from streamkeep.mirror.operations.steps import (
     reaches_log_start,
     with_retries,
 )
-from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
+from streamkeep_common.findings import Severity, listed, messages
 from streamkeep_common.image.access import acl_from_record, quota_from_record
-from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.tier.leases import is_leased
+from streamkeep_common.tier.recovery import HELD, is_held
+from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
+
+Pieces = Mapping[TopicPartition, list[Piece]]
 
 
 async def restore_backup(
@@ -63,27 +60,30 @@ async def restore_backup(
 ) -> RestoreReport:
     """Restore the backup `name`, or the newest one up to `at_ms`, into the client's cluster.
 
-    Without `topics`, this restores all topics, and the ACLs and quotas. `rename_to` renames a single
-    topic. `latest` adds the records that were uploaded after the backup, and may divide transactions. New
-    records begin `skip` offsets after the restored ones.
+    Without `topics`, this restores all topics, and the ACLs and quotas, and passes over partial backups if
+    there is a whole one. `rename_to` renames a single topic. `latest` adds the records that were uploaded
+    after the backup, and may divide transactions. New records begin `skip` offsets after the restored ones.
+    The topics' retention stays suspended until `apply_retention`.
 
-    Raises BackupError if a topic exists already, or if an object is missing or damaged and `skip_missing` is
-    false. An interrupted call can be repeated. It never writes to the archive.
+    Raises BackupError, before any change, if a topic has records already, if one of the groups is running, or
+    if an object is missing and `skip_missing` is false. An interrupted call can be repeated. It never writes
+    to the archive.
     """
     if not 0 <= skip <= MAX_SKIP:
         raise ValueError(f"skip must be from 0 to {MAX_SKIP}, not {skip}")
-    backup = await archive.find(name, at_ms=at_ms)
+    backup = await archive.find(name, at_ms=at_ms, topics=topics)
     names = plans.new_names(backup.info, topics, rename_to)
-    report = RestoreReport(backup.info, warnings=list(backup.info.warnings))
+    noted = [findings.NOTED_AT_CREATION(what=each) for each in backup.info.warnings]
+    report = RestoreReport(backup.info, details=[*backup.findings, *noted])
     if latest:
         backup, grown = await backup.with_added_partitions(set(names.values()))
-        report.warnings += (plans.growth_warning(*each) for each in grown.items())
+        report.details += (findings.GROWN(topic=topic, total=total) for topic, total in grown.items())
     restore = _Restore(client, backup, names, plans.link_name(backup.info, latest=latest), report)
-    await restore.plan(latest=latest)
-    if not topics and report.topics:
-        await _restore_access(admin_of(client), backup, report, dry_run=True)
+    await restore.choose_topics()
     if report.topics:
-        pieces = await restore.pieces(latest=latest, skip_missing=skip_missing)
+        pieces = await restore.check(latest=latest, skip_missing=skip_missing)
+        if not topics:
+            await _restore_access(admin_of(client), backup, report, dry_run=True)
         if not dry_run:
             promoting = await restore.load(pieces, skip_missing=skip_missing, progress=progress)
             await restore.move_groups(promoting)
@@ -92,6 +92,7 @@ async def restore_backup(
             await restore.promote(promoting, skip)
     if not topics and backup.stored.users:
         report.users = sorted(set(backup.stored.users).difference(await admin_of(client).list_users()))
+    report.warnings = messages(report.details, Severity.WARNING)
     return report
 
 
@@ -106,22 +107,68 @@ class _Restore:
         self._names = names
         self._link = link
         self._report = report
-        self._existing: dict[str, TopicInfo] = {}
-        self._is_tiered = False
+        self._begun: set[str] = set()
+        self._empty: dict[str, TopicInfo] = {}
+        self._wanted: dict[str, NewTopic] = {}
 
-    async def plan(self, *, latest: bool) -> None:
+    async def choose_topics(self) -> None:
         """Find the topics that remain to be restored. Raises BackupError if a name is taken."""
-        report, stored = self._report, self._backup.stored
-        self._existing = await describe_topics(self._client, lambda each: each.name in self._names)
-        self._is_tiered = bool(await tier_url(self._client))
-        done = plans.finished_topics(stored, self._names, self._existing, self._link)
-        report.topics, report.unchanged_topics = sorted(self._names.keys() - done), sorted(done)
-        names = {name: self._names[name] for name in report.topics}
-        report.groups = [each.group for each in plans.groups_point(stored, names).groups]
-        now_ms = self._client.clock.now_ms()
-        report.warnings += plans.warnings(stored, names, now_ms, latest=latest, is_tiered=self._is_tiered)
+        existing = await describe_topics(self._client, lambda each: each.name in self._names)
+        self._empty = plans.foreign_topics(self._backup.stored, self._names, existing, self._link)
+        foreign = self._empty.values()
+        if taken := [each for each in foreign if not plans.may_be_replaced(each, self._link)]:
+            raise plans.taken_error(taken)
+        if taken := await mirrors.with_records(self._client, foreign):
+            raise plans.taken_error(taken)
+        own = existing.keys() - self._empty.keys()
+        self._begun = {name for name in own if existing[name].mirror.state in MIRROR_STATES}
+        done = own - self._begun
+        self._report.topics, self._report.unchanged_topics = sorted(self._names.keys() - done), sorted(done)
 
-    async def pieces(self, *, latest: bool, skip_missing: bool) -> dict[TopicPartition, list[Piece]]:
+    async def check(self, *, latest: bool, skip_missing: bool) -> Pieces:
+        """Raise whatever could refuse the restore, complete its plan, and return the objects to read."""
+        client, report, stored = self._client, self._report, self._backup.stored
+        names = {name: self._names[name] for name in report.topics}
+        point = plans.groups_point(stored, names)
+        report.groups = [each.group for each in point.groups]
+        await groups.check_groups(admin_of(client), point)
+        pieces = await self._pieces(latest=latest, skip_missing=skip_missing)
+        is_tiered = await self._check_bucket(pieces)
+        starts: dict[str, dict[int, int]] = {name: {} for name in names}
+        for each in (each for each in pieces if pieces[each]):
+            starts[each.topic][each.partition] = pieces[each][0].start_offset
+        for name, source in names.items():
+            new = plans.new_topic(stored, source, name, self._link, starts=starts[name])
+            self._wanted[name] = new if is_tiered else plans.without_tier(new)
+        await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
+        level = (await admin_of(client).describe_cluster()).feature_level
+        now_ms, same = client.clock.now_ms(), [name for name in names if names[name] == name]
+        report.details += [
+            *plans.topic_findings(stored, names, now_ms, latest=latest, is_tiered=is_tiered),
+            *(findings.REPLACED(topic=each) for each in self._empty),
+            *(await units.affected_by_restore(client, self._backup, same, report.groups) if same else ()),
+            *plans.retention_findings(stored, names, is_recorded=level >= BUCKET_RECOVERY_FEATURE_LEVEL),
+        ]
+        return pieces
+
+    async def _check_bucket(self, pieces: Pieces) -> bool:
+        """Return whether the cluster has a bucket. Raises an error if tiered topics cannot be filled now."""
+        if not await tiers.tier_url(self._client):
+            return False
+        described = await tiers.describe_tier(self._client)
+        if is_held(described.store):
+            raise BackupError(HELD, advice="Nothing was changed. Then run the restore again.")
+        for each, own in pieces.items() if is_leased(described.store, described.time_ms) else ():
+            start_offset = self._backup.partitions[self._source(each)].log_start_offset
+            if own and own[0].start_offset < start_offset:
+                raise UnavailableError(
+                    f"{each} cannot drop the deleted records below offset {start_offset} while this cluster "
+                    "is making a backup",
+                    advice="Nothing was changed. Wait for the backup, and run the restore again.",
+                )
+        return True
+
+    async def _pieces(self, *, latest: bool, skip_missing: bool) -> Pieces:
         """Return the objects to read, by partition in the cluster."""
         found: dict[TopicPartition, list[Piece]] = {}
 
@@ -132,7 +179,9 @@ class _Restore:
             for absence in await self._backup.absences(self._source(each), found[each]):
                 if not skip_missing:
                     raise BackupError(absence, advice="Put the object back, or add --skip-missing.")
-                self._report.warnings.append(absence)
+                self._report.details.append(
+                    findings.OBJECT_SKIPPED(topic=each.topic, partition=each.partition, why=absence)
+                )
 
         counts = {each.topic: len(each.partitions) for each in self._backup.stored.point.topics}
         names = self._report.topics
@@ -141,26 +190,15 @@ class _Restore:
         )
         return found
 
-    async def load(
-        self, pieces: Mapping[TopicPartition, list[Piece]], *, skip_missing: bool, progress: Progress
-    ) -> list[TopicInfo]:
+    async def load(self, pieces: Pieces, *, skip_missing: bool, progress: Progress) -> list[TopicInfo]:
         """Create the topics and append their records. Returns them in the state `promoting`."""
         client, report = self._client, self._report
-        for name in (each for each in report.topics if each not in self._existing):
-            starts = {
-                each.partition: it[0].start_offset for each, it in pieces.items() if each.topic == name and it
-            }
-            new = plans.new_topic(
-                self._backup.stored,
-                self._names[name],
-                name,
-                self._link,
-                starts=starts,
-                now_ms=client.clock.now_ms(),
-            )
-            await create_mirror(client, new if self._is_tiered else plans.without_tier(new))
+        missing = [each for name, each in self._wanted.items() if name not in self._begun]
+        await mirrors.create_topics(client, missing, self._empty)
         topics = await with_retries(client, self._describe)
         copying = [each for each in topics if each.mirror.state == TOPIC_MIRROR]
+        for topic in copying:
+            await mirrors.configure(client, topic, self._wanted[topic.name])
         partitions = partitions_in(copying)
         meter = Meter(sum(piece.size_bytes for each in partitions for piece in pieces[each]), progress)
         async with aclosing(MirrorAppends(client)) as appends:
@@ -176,27 +214,8 @@ class _Restore:
 
     async def move_groups(self, promoting: Sequence[TopicInfo]) -> None:
         point = plans.groups_point(self._backup.stored, {it.name: self._names[it.name] for it in promoting})
-        moved = Report()
-        await with_retries(
-            self._client,
-            partial(
-                move_groups,
-                self._client,
-                [point],
-                promoting,
-                LinkState(),
-                moved,
-                is_exact=False,
-                dry_run=False,
-            ),
-        )
-        if failed := {each.group for each in point.groups}.difference(moved.groups):
-            why = "; ".join(moved.warnings) or "they have members"
-            raise BackupError(
-                f"the offsets of {listed(failed)} cannot be restored: {why}",
-                advice="The topics are still read-only. Stop or delete these groups, and run this again.",
-            )
-        self._report.warnings += moved.warnings
+        work = partial(groups.set_groups, self._client, point, promoting)
+        self._report.details += await with_retries(self._client, work)
 
     async def promote(self, promoting: Sequence[TopicInfo], skip: int) -> None:
         """Abort the transactions that were open at the restore point, skip offsets and allow writes."""
@@ -216,8 +235,8 @@ class _Restore:
                 if not await reaches_log_start(self._client, appender, start_offset):
                     raise UnavailableError(
                         f"{each} has not yet dropped the deleted records below offset {start_offset}",
-                        advice="The topics are still read-only. If this cluster is making a backup, wait for "
-                        "it. Then run the restore again.",
+                        advice="The topics still cannot be used. If this cluster is making a backup, wait "
+                        "for it. Then run the restore again.",
                     )
                 await appender.abort_open_transactions()
                 appender.skip_to(branches[each] + skip)
@@ -227,6 +246,8 @@ class _Restore:
             ends = await for_each(self._client, partitions, partial(close, appends))
         changes = [change_to(TOPIC_WRITABLE, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
+            if (held := plans.held_retention(self._backup.stored, self._names[topic.name])) is not None:
+                change.held_retention.CopyFrom(held)
             for each in partitions_in([topic]):
                 change.promotions.add(partition=each.partition, offset=ends[each])
         await apply(self._client, promoting, changes)
@@ -242,7 +263,9 @@ class _Restore:
         }
         if absent := wanted - known:
             raise UnavailableError(f"the cluster does not list {listed(absent)} yet")
-        if done := plans.finished_topics(self._backup.stored, self._names, topics, self._link):
+        if taken := plans.foreign_topics(self._backup.stored, self._names, topics, self._link):
+            raise plans.taken_error(taken.values())
+        if done := [name for name, each in topics.items() if each.mirror.state not in MIRROR_STATES]:
             raise BackupError(
                 f"another restore has just finished {listed(done)}", advice="Run this one again."
             )
@@ -256,7 +279,8 @@ async def _restore_access(admin: Admin, backup: Backup, report: RestoreReport, *
     """Add the ACLs, and the quotas of those who have none. A dry run checks that this is allowed."""
     acls, quotas = [acl_from_record(each) for each in backup.stored.acls], backup.stored.quotas
     for start in range(0, len(acls), ACLS_AT_A_TIME):
-        await admin.add_acls(acls[start : start + ACLS_AT_A_TIME], validate_only=dry_run)
+        new = await admin.add_acls(acls[start : start + ACLS_AT_A_TIME], validate_only=dry_run)
+        report.details += (findings.ACL_ADDED(item=each) for each in new if dry_run)
     limited = {(each.principal, each.client_id) for each in await admin.list_quotas()} if quotas else set()
     added = [each for each in quotas if (each.principal, each.client_id) not in limited]
     for quota in added:

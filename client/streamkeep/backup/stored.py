@@ -87,6 +87,7 @@ def info_of(name: str, backup: StoredBackup) -> BackupInfo:
         backup.size_bytes,
         list(backup.warnings),
         expires_ms=backup.expires_ms or None,
+        is_partial=bool(backup.scope.left_out) or backup.scope.has_hidden_topics,
     )
 
 

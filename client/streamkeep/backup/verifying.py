@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from streamkeep.backup import stored
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, UnreadableObjectError, Verification, no_progress
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.seams.bucket import is_object_name
+from streamkeep_proto.v1.backup_pb2 import StoredBackup
 
 
 async def verify_backup(
@@ -38,22 +41,20 @@ async def verify_backup(
 async def copy_backup(
     archive: Archive, destination: Archive, name: str | None = None, *, progress: Progress = no_progress
 ) -> Verification:
-    """Copy a backup (default: the newest) with all its objects, which are verified on the way.
+    """Copy a backup (default: the newest whole one) with all its objects, which are verified on the way.
 
-    The copy is listed only once it is complete. Objects of an earlier copy are checked and kept.
+    The copy is listed only once it is complete. Objects of an earlier copy are checked and kept. In a
+    cluster's own bucket, this only puts back the objects of a backup that is still listed there.
     Raises BackupError if an object is missing or damaged.
     """
-    backup = await archive.find(name)
-    backup.stored.ClearField("expires_ms")
-    copy = Backup(destination, backup.stored.point.cluster_id + "/", backup.info.name, backup.stored)
-    if (copy.url + "/").startswith(backup.url + "/"):
-        raise BackupError(f"the copy would be inside {backup.url}", advice="Choose another destination.")
+    backup = await archive.find(name, topics=())
+    copy = await _copy_of(backup, destination)
     pieces: list[Piece] = []
     meter = Meter(backup.stored.size_bytes, progress)
 
     async def copy_manifest(partition: TopicPartition) -> None:
         pieces.extend(await backup.pieces(partition))
-        if manifest := backup.manifest_name(partition):
+        for manifest in await backup.manifest_keys(partition):
             await copy.put(manifest, await backup.get(manifest))
 
     async def copy_piece(piece: Piece) -> None:
@@ -66,4 +67,29 @@ async def copy_backup(
     await in_parallel(copy_manifest, backup.partitions)
     await in_parallel(copy_piece, pieces)
     await copy.store()
-    return Verification(copy.info, len(pieces), [])
+    return Verification(copy.info, len(pieces), [], backup.findings)
+
+
+async def _copy_of(backup: Backup, destination: Archive) -> Backup:
+    """Return the backup as the destination will have it. Raises BackupError if it may not go there."""
+    content, name = StoredBackup(), backup.info.name
+    content.CopyFrom(backup.stored)
+    content.ClearField("expires_ms")
+    cluster_id, last_part = content.point.cluster_id, destination.bucket.url.rpartition("/")[2]
+    own = backup.url.rpartition("/")[2]
+    folder = f"{own if own.startswith(cluster_id) and is_object_name(own) else cluster_id}/"
+    if last_part.startswith(cluster_id) and await destination.is_in_use(""):
+        folder = ""
+    copy = Backup(destination, folder, name, content)
+    if (copy.url + "/").startswith(backup.url + "/"):
+        raise BackupError(f"the copy would be inside {backup.url}", advice="Choose another destination.")
+    if folder and not await destination.is_in_use(folder):
+        return copy
+    try:
+        return Backup(destination, folder, name, stored.decode(await copy.get(stored.key_of(name))))
+    except (UnreadableObjectError, ValueError):
+        raise BackupError(
+            f"{copy.url} is a cluster's own folder and no longer has backup {name}, so its brokers would "
+            "delete the copy",
+            advice="Choose another destination, or restore from the copy where it is.",
+        ) from None

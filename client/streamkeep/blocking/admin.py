@@ -198,6 +198,9 @@ class Admin(Handle):
     # --- tiered storage ---
 
     enable_tier = _blocking(AsyncioAdmin.enable_tier)
+    adopt_bucket = _blocking(AsyncioAdmin.adopt_bucket)
+    ignore_bucket = _blocking(AsyncioAdmin.ignore_bucket)
+    repair_tier = _blocking(AsyncioAdmin.repair_tier)
     describe_tier = _blocking(AsyncioAdmin.describe_tier)
     verify_tier = _blocking(AsyncioAdmin.verify_tier)
 

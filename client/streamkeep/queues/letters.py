@@ -139,7 +139,9 @@ class LetterWriter:
                 await admin.describe_topic(self._topic)
             except UnknownTopicError:
                 with suppress(TopicExistsError):
-                    await admin.create_topic(self._topic, partitions=1, settings=TOPIC_SETTINGS)
+                    await admin.create_topic(
+                        self._topic, partitions=1, settings=TOPIC_SETTINGS, prefer_tier=True
+                    )
 
 
 def error_message(error: BaseException) -> str:

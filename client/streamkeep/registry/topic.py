@@ -64,11 +64,11 @@ async def ensure_topic(client: Client) -> None:
     if await _has_had_a_writer(client) and not await _exists(client, SCHEMAS_TOPIC):
         raise StartError(
             f"the topic {SCHEMAS_TOPIC} was deleted, and a new one would give its ids to other schemas",
-            advice=f"To start again, run `streamctl topic create {SCHEMAS_TOPIC} --partitions 1 "
+            advice=f"Restore it from a backup, or run `streamctl topic create {SCHEMAS_TOPIC} --partitions 1 "
             "--set cleanup_policy=compact`, and import the old schemas before clients use the registry.",
         )
     with suppress(TopicExistsError):
-        await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS)
+        await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS, prefer_tier=True)
 
 
 async def _has_had_a_writer(client: Client) -> bool:

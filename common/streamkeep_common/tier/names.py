@@ -13,6 +13,7 @@ BACKUPS_FOLDER: Final = "backups"
 NO_PARENT: Final = "0" * 16
 
 _OBJECT: Final = re.compile(r"(?a)\d{20}-(\d{1,19})-[0-9a-f]{16}\.log")
+_TOKEN: Final = re.compile(r"[0-9a-f]{16}")
 _MANIFEST: Final = re.compile(r"(?a)(\d{1,19})-([0-9a-f]{16})-([0-9a-f]{16})-(\d{1,19})\.manifest")
 _MARKER: Final = re.compile(r"[0-9a-f]{16}\.marker")
 _LONGEST_TOPIC: Final = 200
@@ -38,15 +39,19 @@ def new_token(rng: Random) -> str:
     return rng.randbytes(8).hex()
 
 
+def is_token(text: str) -> bool:
+    return _TOKEN.fullmatch(text) is not None
+
+
 def topic_folder_name(topic: str, topic_id: bytes) -> str:
     """Return the name of a topic's folder in the cluster's folder."""
     # A recreated topic may have the same first eight bytes in its id, so the name has all 16.
     return f"{topic[:_LONGEST_TOPIC]}-{topic_id.hex()}"
 
 
-def partition_folder(cluster_id: str, topic: str, topic_id: bytes, partition: int) -> str:
+def partition_folder(cluster_folder: str, topic: str, topic_id: bytes, partition: int) -> str:
     """Return the folder of a partition's objects and manifests, without a slash at the end."""
-    return f"{cluster_id}/{topic_folder_name(topic, topic_id)}/{partition}"
+    return f"{cluster_folder}/{topic_folder_name(topic, topic_id)}/{partition}"
 
 
 def object_name(base_offset: int, generation: int, token: str) -> str:

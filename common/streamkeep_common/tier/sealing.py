@@ -16,7 +16,7 @@ M = TypeVar("M", bound=Message)
 class DamagedObjectError(CorruptLogError):
     """An object in the bucket is missing or fails a check. No replica is at fault."""
 
-    advice = "Run `streamctl tier verify`, and restore the object from a copy of the bucket."
+    advice = "Put the object back from a copy of the bucket, or run `streamctl tier repair`."
 
     @classmethod
     def of(cls, key: str, reason: str) -> DamagedObjectError:

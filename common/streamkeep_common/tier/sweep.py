@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from streamkeep_common.tier.manifests import Loaded
 from streamkeep_common.tier.names import ManifestName, generation_of, parse_manifest_name
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
-from streamkeep_proto.v1.tier_pb2 import TierManifest
 
 
 class Committed(NamedTuple):
@@ -65,13 +65,13 @@ def oldest_needed(history: Iterable[Committed], cutoff_ms: int) -> ManifestName 
     return next((each.name for each in history if each.time_ms <= cutoff_ms), None)
 
 
-def unneeded(names: Iterable[str], base: TierManifest) -> list[str]:
+def unneeded(names: Iterable[str], base: Loaded) -> list[str]:
     """Return the names that neither the committed manifest `base` nor any later one needs.
 
     Names that Streamkeep would not have written are left alone.
     """
-    limit = generation_of(base.name)
+    limit = generation_of(base.manifest.name)
     assert limit is not None, "decode_manifest compares the name with the key"
-    needed = {base.name, *(entry.name for entry in base.objects)}
+    needed = {each.name for each in base.parts} | {each.name for each in base.manifest.objects}
     written = ((name, generation_of(name)) for name in names if name not in needed)
     return sorted(name for name, generation in written if generation is not None and generation <= limit)

@@ -100,6 +100,8 @@ def create_topic(
         return success(known)
     topic_id = _new_id(draft, chosen_id)
     settings = TOPIC_SETTINGS.validate(defaults.copied(draft.image, internal=internal) | dict(new.settings))
+    if new.prefers_tier and draft.image.tier_store is not None and "tier" not in new.settings:
+        settings["tier"] = "on"
     settings = without_idle_tier_settings(draft.image, settings, new.kafka_configs)
     check_settings_known(draft.image, settings)
     count = new.partitions or defaults.partitions

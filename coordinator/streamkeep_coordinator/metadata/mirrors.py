@@ -7,6 +7,7 @@ A *mirror* is a read-only copy of a topic in another cluster, and a *link* is th
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from copy import copy
 from typing import TypeVar
 
 from streamkeep_common.errors import (
@@ -18,6 +19,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import (
     MIRROR_STATES,
@@ -88,6 +90,9 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
             continue
         mirror = _changed(topic, change)
         mirror.change_id = request.change_id
+        if change.HasField("held_retention") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+            mirror.held_retention.CopyFrom(change.held_retention)
+            mirror.DiscardUnknownFields()
         mirrors.append(mirror)
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
@@ -176,6 +181,9 @@ def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
             f"topic {topic.name} cannot go from the state {state_name(before.state)} to "
             f"{state_name(change.state)}"
         )
+    if change.replaces_origin and (before.state, change.state) == (TOPIC_FROZEN, TOPIC_MIRROR):
+        before = copy(before)
+        before.origin_id = change.origin_id or topic.topic_id
     if change.origin_id not in {b"", before.origin_id}:
         raise InvalidRequestError(
             f"cannot change the mirror state of topic {topic.name}: the request is for an unrelated topic, "

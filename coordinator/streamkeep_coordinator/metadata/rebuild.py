@@ -1,8 +1,8 @@
 """Derives brokers and topics from the inventories of log directories, after all coordinators were lost.
 
-The directories tell which broker has which partition, and nothing else. Every partition therefore starts
-without a leader, so that its replicas compare their logs, and every topic keeps all its records until an
-operator has configured it again.
+The directories tell which broker has which partition and which logs continue in a bucket, and nothing else.
+Every partition therefore starts without a leader, so that its replicas compare their logs, and every topic
+keeps all its records until an operator has configured it again.
 """
 
 from __future__ import annotations
@@ -14,15 +14,18 @@ from dataclasses import dataclass, field
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.image.apply import LOST_EPOCHS
-from streamkeep_common.inventory import Inventory
+from streamkeep_common.inventory import Inventory, TierNote
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, TRANSACTIONS_PARTITIONS
 from streamkeep_coordinator.metadata.internal_topics import INTERNAL_REPLICAS, INTERNAL_SETTINGS
 from streamkeep_proto.v1.metadata_pb2 import (
+    BUCKET_REBUILT,
     BrokerRecord,
     MetadataRecord,
     PartitionRecord,
     SettingRecord,
+    TierRecord,
+    TierStoreRecord,
     TopicRecord,
 )
 
@@ -39,6 +42,8 @@ class FoundTopic:
     name: str
     replicas: dict[int, dict[int, bytes]] = field(default_factory=dict)
     leader_epoch: int = 0
+    tier: TierNote | None = None
+    """The latest note of any of its logs, if it was tiered."""
 
     @property
     def is_internal(self) -> bool:
@@ -95,6 +100,8 @@ class Rebuilt:
     directories: dict[int, list[bytes]]
     topics: list[FoundTopic]
     renamed: dict[str, str]
+    store: TierStoreRecord | None = None
+    """The bucket that the logs name, if any is tiered."""
 
     @property
     def signs_of_omission(self) -> list[str]:
@@ -117,6 +124,8 @@ class Rebuilt:
                 max_feature_level=MAX_FEATURE_LEVEL,
             )
             yield MetadataRecord(broker=broker)
+        if self.store is not None:
+            yield MetadataRecord(tier_store=self.store)
         raised_before = (self.cluster_epoch - 2) * LOST_EPOCHS  # by earlier recoveries
         for topic in self.topics:
             yield from _topic_records(topic, max(topic.leader_epoch, raised_before) + LOST_EPOCHS)
@@ -136,6 +145,23 @@ def rebuild(inventories: Sequence[Inventory]) -> Rebuilt:
         directories=dict(directories),
         topics=sorted(topics, key=lambda topic: topic.name),
         renamed=renamed,
+        store=_store(_latest(*(each.tier for each in topics))),
+    )
+
+
+def _latest(*notes: TierNote | None) -> TierNote | None:
+    return max(filter(None, notes), key=lambda each: (each.cluster_epoch, each.metadata_index), default=None)
+
+
+def _store(note: TierNote | None) -> TierStoreRecord | None:
+    if note is None:
+        return None
+    return TierStoreRecord(
+        url=note.url,
+        folder=note.folder,
+        marker=note.marker,
+        delete_delay_ms=note.delete_delay_ms,
+        choice=BUCKET_REBUILT,
     )
 
 
@@ -178,7 +204,7 @@ def _find_topics(inventories: Sequence[Inventory]) -> list[FoundTopic]:
     for log, inventory in sorted(logs, key=lambda each: each[0].leader_epoch):
         topic = topics.setdefault(log.topic_id, FoundTopic(log.topic_id, log.topic))
         topic.replicas.setdefault(log.partition, {})[inventory.broker_id] = inventory.directory_id
-        topic.leader_epoch = log.leader_epoch
+        topic.leader_epoch, topic.tier = log.leader_epoch, _latest(topic.tier, log.tier)
     return list(topics.values())
 
 
@@ -203,7 +229,8 @@ def _name_uniquely(topics: list[FoundTopic]) -> dict[str, str]:
 def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
     topic_id = topic.topic_id
     yield MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=topic.name, internal=topic.is_internal))
-    for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING).items():
+    tier = {"tier": "on"} if topic.tier is not None and topic.tier.is_on else {}
+    for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING | tier).items():
         yield MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value))
     widest = max(topic.replicas.values(), key=len)
     for number in range(topic.partitions):
@@ -221,3 +248,5 @@ def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
             last_members=replicas,
         )
         yield MetadataRecord(partition=partition)
+        if topic.tier is not None:  # from no cluster epoch, so that its leader looks in the bucket
+            yield MetadataRecord(tier=TierRecord(topic_id=topic_id, partition=number))

@@ -15,12 +15,15 @@ from streamkeep_common.errors import (
     NotLeaderError,
     StalePartitionEpochError,
     StreamkeepError,
+    UnavailableError,
     to_proto,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.settings import COMPACT
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.names import is_marker_name, parse_manifest_name
+from streamkeep_common.tier.recovery import HELD, is_held, may_have_lost_pointers
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import Found, current_broker, find_partition
 from streamkeep_coordinator.metadata.partition_changes import Change, PartitionChanges
@@ -64,7 +67,7 @@ def alter_tiers(
 
 def _store_records(image: ClusterImage, request: AlterTiersRequest) -> Iterator[MetadataRecord]:
     store = changeable_store(image)
-    if request.url != store.url:
+    if (request.url, request.folder) != (store.url, store.folder) or is_held(store):
         return
     if is_marker_name(request.marker) and not store.marker:
         store.marker = request.marker
@@ -81,12 +84,10 @@ def check_leader(found: Found, broker_id: int, leader_epoch: int) -> None:
 
 
 def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int) -> TierRecord:
-    known = found.topic.tiers.get(change.partition)
-    if known is None and found.topic.settings.get("tier") != "on":
-        raise InvalidRequestError(f"{found.name} has tier=off")
-    if not change.adopts and (known.cluster_epoch if known else 1) < image.cluster_epoch:
-        raise StalePartitionEpochError(f"the pointer of {found.name} is from before a forced recovery")
+    known, folder = found.topic.tiers.get(change.partition), _check_may_change(image, found, change)
     before = known or TierRecord(is_backup_only=_compacts(found.topic))
+    if change.forgets:
+        return _forgotten(found.name, before, change, folder)
     is_deletion = known is not None and not known.is_backup_only and change.start_offset > known.start_offset
     if is_deletion and is_leased(image.tier_store, now_ms):
         raise backup_in_progress(found.name)
@@ -98,7 +99,27 @@ def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int)
         if pointer.is_backup_only or change.released_offset > pointer.end_offset:
             raise InvalidRequestError(f"{found.name} must stay on disk up to offset {change.released_offset}")
         pointer.released_offset = change.released_offset
+        pointer.ClearField("released_timestamp_ms")
+        if change.HasField("released_timestamp_ms") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+            pointer.released_timestamp_ms = change.released_timestamp_ms
     return pointer
+
+
+def _check_may_change(image: ClusterImage, found: Found, change: TierChange) -> str:
+    """Raise an error unless the pointer may change in this way now, and return the cluster's folder."""
+    known, store = found.topic.tiers.get(change.partition), image.tier_store
+    assert store is not None, "`_store_records` has checked it"
+    if is_held(store):
+        raise UnavailableError(HELD)
+    if change.adopts:
+        return store.folder
+    if known is None and (change.forgets or found.topic.settings.get("tier") != "on"):
+        raise InvalidRequestError(f"{found.name} has tier=off, or no pointer")
+    if known.cluster_epoch < image.cluster_epoch if known else may_have_lost_pointers(image, found.topic):
+        raise StalePartitionEpochError(f"the pointer of {found.name} is from before a forced recovery")
+    if change.HasField("uploaded") and change.uploaded.folder != store.folder:
+        raise StalePartitionEpochError(f"{found.name} was uploaded to a folder that the cluster has left")
+    return store.folder
 
 
 def _uploaded(name: str, before: TierRecord, change: TierChange, now_ms: int) -> TierRecord:
@@ -116,11 +137,26 @@ def _uploaded(name: str, before: TierRecord, change: TierChange, now_ms: int) ->
         )
     pointer.committed_at_ms = max(now_ms, before.committed_at_ms)
     pointer.released_offset = 0
+    if before.HasField("released_timestamp_ms") and not change.adopts:
+        pointer.released_timestamp_ms = before.released_timestamp_ms
     if not pointer.is_backup_only:  # otherwise the manifest may start over
         if before.start_offset < before.end_offset > pointer.end_offset and not change.adopts:
             raise InvalidRequestError(f"the new manifest of {name} ends below offset {before.end_offset}")
         pointer.released_offset = min(before.released_offset, pointer.end_offset)
         raise_start(pointer, max(before.start_offset, pointer.start_offset))
+    return pointer
+
+
+def _forgotten(name: str, before: TierRecord, change: TierChange, folder: str) -> TierRecord:
+    """Return an empty pointer. In its old folder it keeps the manifest, whose history the sweep follows."""
+    if change.released_offset != before.released_offset:
+        raise StalePartitionEpochError(f"the replicas of {name} may no longer have what its leader had")
+    pointer = _copy(before)
+    if pointer.folder != folder:
+        pointer.folder, pointer.manifest = folder, ""
+    pointer.start_offset = pointer.released_offset = max(change.start_offset, before.start_offset)
+    pointer.size_bytes = 0
+    _move_end(pointer, pointer.start_offset)
     return pointer
 
 

@@ -7,9 +7,11 @@ from collections.abc import Iterator, Mapping
 from streamkeep_common.bucket_urls import checked_bucket_url
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError, InvalidSettingError
 from streamkeep_common.image import TIER_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.settings.topic import TIER_SETTINGS
-from streamkeep_common.tier.names import topic_folder_name
+from streamkeep_common.tier.names import is_token, topic_folder_name
+from streamkeep_common.tier.recovery import CHOOSE, HELD, choose, is_held
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -18,7 +20,15 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     LeaseBackupRequest,
     LeaseBackupResponse,
 )
-from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, TierFolderRecord, TierStoreRecord
+from streamkeep_proto.v1.metadata_pb2 import (
+    BUCKET_ADOPTED,
+    BUCKET_IGNORED,
+    BUCKET_LOST,
+    BUCKET_REBUILT,
+    MetadataRecord,
+    TierFolderRecord,
+    TierStoreRecord,
+)
 
 DEFAULT_DELETE_DELAY_MS = 7 * 86_400_000
 DELETE_DELAYS_MS = range(1_000, 2**53 + 1)
@@ -30,23 +40,15 @@ _ENABLE = "Run `streamctl tier enable URL` first."
 
 
 def enable_tier(image: ClusterImage, request: EnableTierRequest) -> Decision[EnableTierResponse]:
-    """Store the bucket's URL and the delete delay. A broker then writes the marker."""
+    """Store the bucket's URL, the delete delay or the operator's choice. A broker then writes the marker."""
     check_level(image, TIER_FEATURE_LEVEL, "tiered storage")
-    try:
-        url = checked_bucket_url(request.url)
-    except ValueError as error:
-        raise InvalidRequestError(str(error)) from None
     store = TierStoreRecord(delete_delay_ms=DEFAULT_DELETE_DELAY_MS)
     if image.tier_store is not None:
         store.CopyFrom(image.tier_store)
-    if url != store.url and not request.is_moved:
-        if _has_objects(image):
-            raise InvalidRequestError(
-                f"the cluster already has objects in {store.url}",
-                advice="Copy all of them to the new URL, and then enable it as moved.",
-            )
-        store.marker = ""
-    store.url = url
+    if request.HasField("choice"):
+        _choose(image, store, request)
+    else:
+        _name_bucket(image, store, request)
     if request.HasField("delete_delay_ms"):
         if request.delete_delay_ms not in DELETE_DELAYS_MS:
             raise InvalidRequestError(
@@ -57,6 +59,54 @@ def enable_tier(image: ClusterImage, request: EnableTierRequest) -> Decision[Ena
     if store != image.tier_store:
         draft.write(MetadataRecord(tier_store=store))
     return draft.decide(EnableTierResponse(store=store), validate_only=request.validate_only)
+
+
+def _name_bucket(image: ClusterImage, store: TierStoreRecord, request: EnableTierRequest) -> None:
+    url = _checked_url(request.url)
+    if is_held(store):
+        # A script that sets a cluster up also runs on its copy, and must not hand it the original's bucket.
+        if not (request.is_moved if url != store.url else store.choice == BUCKET_REBUILT):
+            raise InvalidRequestError(
+                f"the cluster was recovered, and has yet to be told what to do with {store.url}",
+                advice=f"Either {CHOOSE}. If that bucket is gone, enable a new one with --lost.",
+            )
+        store.choice = BUCKET_ADOPTED
+    if url != store.url and not request.is_moved:
+        if _has_objects(image):
+            raise InvalidRequestError(
+                f"the cluster already has objects in {store.url}",
+                advice="Copy all of them to the new URL, and then enable it with --moved. If they are gone, "
+                "enable it with --lost.",
+            )
+        store.marker = ""
+    store.url = url
+
+
+def _choose(image: ClusterImage, store: TierStoreRecord, request: EnableTierRequest) -> None:
+    check_level(image, BUCKET_RECOVERY_FEATURE_LEVEL, "replacing, adopting or ignoring a bucket")
+    if request.choice not in (BUCKET_ADOPTED, BUCKET_IGNORED, BUCKET_LOST):
+        raise InvalidRequestError(f"{request.choice} is not a choice about a bucket")
+    if request.choice != BUCKET_ADOPTED and not is_token(request.folder_token):
+        raise InvalidRequestError("folder_token must be 16 hexadecimal digits")
+    if request.choice == BUCKET_LOST:
+        store.url = _checked_url(request.url)
+    elif image.tier_store is None:
+        raise InvalidRequestError(_NOT_ENABLED, advice=_ENABLE)
+    elif not is_held(store):
+        if request.choice != store.choice:
+            raise InvalidRequestError(
+                f"the cluster already uses {store.url}/{store.folder or image.cluster_id}",
+                advice="A bucket is adopted or ignored once, after `coordinator recover` or `rebuild`.",
+            )
+        return
+    choose(store, request.choice, cluster_id=image.cluster_id, token=request.folder_token)
+
+
+def _checked_url(url: str) -> str:
+    try:
+        return checked_bucket_url(url)
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from None
 
 
 def lease_backup(
@@ -73,6 +123,8 @@ def lease_backup(
     store.leases.extend(others)
     expires_at_ms = now_ms + request.duration_ms
     if request.duration_ms:
+        if is_held(store):
+            raise InvalidRequestError(HELD, advice="Then make the backup.")
         if len(others) >= MAX_LEASES:
             raise InvalidRequestError(f"{MAX_LEASES} backups are already in progress")
         store.leases.add(lease_id=request.lease_id, expires_at_ms=expires_at_ms)

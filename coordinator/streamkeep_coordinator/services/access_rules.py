@@ -30,8 +30,10 @@ from streamkeep_common.authorization.terms import (
     TOPIC,
     TRANSACTIONAL_ID,
     USER_PREFIX,
+    WRITE,
 )
 from streamkeep_common.errors import to_proto
+from streamkeep_common.mirroring import is_being_restored
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -49,8 +51,10 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     GetMetadataResponse,
     ListTopicsRequest,
     ListTopicsResponse,
+    NewTopic,
     TopicInfo,
 )
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 
 # Responses to reads are filtered after the handler has run. The handler waits for the latest metadata, so the
 # filter applies every ACL change that was acknowledged before the request.
@@ -174,9 +178,16 @@ def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
     return Rule(each_item(method, checks, "outcomes", lambda topic: {"name": topic.name}), audited=True)
 
 
+def _check_create(caller: Caller, topic: NewTopic) -> Refusal:
+    """A restore must learn before it creates a topic that it could not fill it."""
+    is_restored = is_being_restored(MirrorRecord(state=topic.mirror.state, link=topic.mirror.link))
+    needed = (CREATE, WRITE, ALTER) if is_restored else (CREATE,)
+    return next(filter(None, (caller.check(each, TOPIC, topic.name) for each in needed)), None)
+
+
 _create_topics = each_item(
     methods.CREATE_TOPICS,
-    {"topics": lambda caller, topic: caller.check(CREATE, TOPIC, topic.name)},
+    {"topics": _check_create},
     "outcomes",
     lambda topic: {"name": topic.name},
 )

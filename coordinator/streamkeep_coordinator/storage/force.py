@@ -11,15 +11,18 @@ coordinator whose recovery is unfinished.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.image.apply import LOST_PRODUCER_IDS
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.mirroring import first_own_producer_id
 from streamkeep_common.seams import Disk
+from streamkeep_common.tier.names import new_token
+from streamkeep_common.tier.recovery import Choice, choose
 from streamkeep_coordinator.storage.directory import IDENTITY, DataDirectory
 from streamkeep_coordinator.storage.errors import CannotRecoverError, CorruptFileError
 from streamkeep_coordinator.storage.identity import (
@@ -30,11 +33,15 @@ from streamkeep_coordinator.storage.identity import (
 )
 from streamkeep_coordinator.storage.storage import Recovered, Storage
 from streamkeep_proto.v1.metadata_pb2 import (
+    BUCKET_ADOPTED,
+    BUCKET_UNDECIDED,
+    FeatureLevelRecord,
     MetadataEntry,
     MetadataRecord,
     ProducerIdsRecord,
     QuorumMember,
     QuorumRecord,
+    TierStoreRecord,
 )
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
 
@@ -56,6 +63,10 @@ class ForcedRecovery:
     former: list[QuorumMember]
     uncommitted: int
     """The number of log entries that the recovery keeps although they were not known to be committed."""
+    store: TierStoreRecord | None = None
+    """The cluster's bucket after the recovery, if it has one."""
+    raises_feature_level: bool = False
+    """Whether the recovery raises the feature level, because older brokers would go on using the bucket."""
 
 
 class _Known(NamedTuple):
@@ -64,6 +75,8 @@ class _Known(NamedTuple):
     last_index: int
     quorum: QuorumRecord
     next_producer_id: int
+    feature_level: int
+    store: TierStoreRecord | None
 
 
 def recover_by_force(
@@ -74,13 +87,15 @@ def recover_by_force(
     now_ms: int,
     address: str = "",
     after_epoch: int = 0,
+    bucket: Choice = BUCKET_UNDECIDED,
     dry_run: bool = False,
 ) -> ForcedRecovery:
     """Make the coordinator that owns this data directory the only voter, in a new cluster epoch.
 
     `address` is the coordinator's new address, or empty to keep the old one. The new epoch is above
-    `after_epoch`, for a backup from before other recoveries. Raises CannotRecoverError if the directory is
-    unsuitable, CorruptFileError if it is damaged, or DataDirectoryError if it is in use.
+    `after_epoch`, for a backup from before other recoveries. `bucket` says what the cluster does with its
+    bucket, if it has one. Raises CannotRecoverError if the directory is unsuitable, CorruptFileError if it is
+    damaged, or DataDirectoryError if it is in use.
     """
     coordinator_id = _coordinator_id(disk, path)
     directory = DataDirectory(disk, path, rng)
@@ -90,6 +105,10 @@ def recover_by_force(
         found = storage.examine()
         known = _summarize(identity, found, path)
         planned = _plan(identity, found, known.quorum, address, after_epoch)
+        if known.store is not None:
+            choose(known.store, bucket, cluster_id=identity.cluster_id, token=new_token(rng))
+            is_too_low = bucket != BUCKET_ADOPTED and known.feature_level < BUCKET_RECOVERY_FEATURE_LEVEL
+            planned = replace(planned, store=known.store, raises_feature_level=is_too_low)
         if not dry_run:
             storage.recover()
             directory.begin_epoch(planned.cluster_epoch)
@@ -153,7 +172,7 @@ def _entries(
 ) -> list[RaftEntry]:
     """Return an entry for each new cluster epoch, because each skips what one lost epoch may have issued."""
     member = sole_member(identity, planned.address)
-    entries = []
+    entries: list[RaftEntry] = []
     next_id = max(known.next_producer_id, first_own_producer_id(planned.cluster_id))
     for index in range(known.last_index + 1, planned.last_index + 1):
         epoch = planned.cluster_epoch - (planned.last_index - index)
@@ -163,11 +182,20 @@ def _entries(
             MetadataRecord(quorum=quorum),
             MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=next_id)),
         ]
+        if not entries:  # no broker may see the new epoch without them
+            records += _bucket_records(planned)
         data = MetadataEntry(index=index, term=planned.term, time_ms=now_ms, records=records)
         entries.append(
             RaftEntry(index=index, term=planned.term, data=data.SerializeToString(), quorum=quorum)
         )
     return entries
+
+
+def _bucket_records(planned: ForcedRecovery) -> Iterator[MetadataRecord]:
+    if planned.raises_feature_level:
+        yield MetadataRecord(feature_level=FeatureLevelRecord(level=BUCKET_RECOVERY_FEATURE_LEVEL))
+    if planned.store is not None:
+        yield MetadataRecord(tier_store=planned.store)
 
 
 def skip_producer_ids(next_id: int, rng: Random, *, is_final: bool) -> int:
@@ -192,7 +220,7 @@ def sole_member(identity: Identity, address: str) -> QuorumMember:
 
 
 def _summarize(identity: Identity, found: Recovered, path: Path) -> _Known:
-    quorum, next_producer_id = None, 1
+    quorum, next_producer_id, level, store = None, 1, 0, None
     for record in _records(found):
         if record.HasField("quorum"):
             if quorum is not None and record.quorum.cluster_epoch > quorum.cluster_epoch:
@@ -200,6 +228,11 @@ def _summarize(identity: Identity, found: Recovered, path: Path) -> _Known:
             quorum = record.quorum
         elif record.HasField("producer_ids"):
             next_producer_id = max(next_producer_id, record.producer_ids.next_producer_id)
+        elif record.HasField("feature_level"):
+            level = record.feature_level.level
+        elif record.HasField("tier_store"):
+            store = TierStoreRecord()
+            store.CopyFrom(record.tier_store)
         elif record.HasField("cluster") and record.cluster.cluster_id != identity.cluster_id:
             raise CannotRecoverError(
                 f"the log in {path} belongs to cluster {record.cluster.cluster_id}, but the directory "
@@ -209,7 +242,7 @@ def _summarize(identity: Identity, found: Recovered, path: Path) -> _Known:
         raise CannotRecoverError(
             f"the log in {path} has no quorum record: it is empty, or was written at feature level 1"
         )
-    return _Known(_last(found)[0], quorum, next_producer_id)
+    return _Known(_last(found)[0], quorum, next_producer_id, level, store)
 
 
 def _records(found: Recovered) -> Iterator[MetadataRecord]:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from streamkeep_common.records import CONTROL, decode_batch
 from streamkeep_common.records.markers import AbortedBatches
-from streamkeep_common.tier.manifests import covered_by, decode_manifest
+from streamkeep_common.tier.manifests import covered_by, load_manifest
 from streamkeep_common.tier.names import partition_folder
 from streamkeep_common.tier.objects import aborted_between, check_object
 from streamkeep_common.tier.sealing import DamagedObjectError
@@ -19,6 +19,8 @@ SAME = "readers get the same results as with tier=off"
 NO_WAIT = "producing, failover and local reads continue without the bucket, within the memory budget"
 BACKUPS = "what a pointer named within the delete delay is still in the bucket"
 NO_ORPHANS = "when faults end, no orphans remain"
+HANDS_OFF = "a recovered cluster changes its bucket only when told to, and never a folder that it ignores"
+LISTED = "a repair gives up only what no disk has, and lists it"
 HEALTHY = "a damaged object is named, and marks no replica as damaged"
 
 
@@ -32,11 +34,21 @@ class Written:
     is_visible: bool | None = True
 
 
+def folder_of(image, topic, pointer):
+    return partition_folder(pointer.folder or image.cluster_id, topic.name, topic.topic_id, pointer.partition)
+
+
 class Judge:
     def __init__(self, bucket, note):
         self.ledgers = defaultdict(dict)
         """The acknowledged records of each (topic, partition), by offset."""
         self.expects_damage = False
+        self.may_start_over = False
+        """Whether the operator has asked for something that uploads partitions again."""
+        self.foreign = ()
+        """The prefixes of the keys that the cluster has no right to change."""
+        self.is_held = False
+        """Whether the cluster was recovered, and has not been told what to do with its bucket."""
         self._bucket, self._note = bucket, note
         self._pointers = {}
         self._decoded = {}
@@ -47,12 +59,12 @@ class Judge:
         current = set()
         for topic in image.topics.values():
             for number, pointer in topic.tiers.items():
-                folder = partition_folder(image.cluster_id, topic.name, topic.topic_id, number)
+                folder = folder_of(image, topic, pointer)
                 current.add(f"{folder}/{pointer.manifest}")
-                before = self._pointers.get(folder)
+                before = self._pointers.get((topic.topic_id, number))
                 if before != pointer:
                     self._check_step(topic, before, pointer)
-                    self._pointers[folder] = pointer
+                    self._pointers[topic.topic_id, number] = pointer
                     self.check_tier(image, topic, number)
         for key, (replaced_s, needed) in self._replaced_s.items():
             if replaced_s is None and key not in current:
@@ -63,7 +75,10 @@ class Judge:
         require(sorted(offsets) == list(offsets), NEVER_BACK, f"{topic.name} has the offsets {offsets}")
         if before is None or before.is_backup_only or pointer.is_backup_only or topic.mirror is not None:
             return
-        is_forward = pointer.start_offset >= before.start_offset and pointer.end_offset >= before.end_offset
+        is_again = self.may_start_over and pointer.start_offset == pointer.end_offset
+        is_forward = pointer.start_offset >= before.start_offset and (
+            is_again or pointer.end_offset >= before.end_offset
+        )
         require(
             is_forward or pointer.cluster_epoch != before.cluster_epoch, NEVER_BACK, f"{before} to {pointer}"
         )
@@ -79,11 +94,11 @@ class Judge:
         pointer = topic.tiers[number]
         if not pointer.manifest:
             return {}
-        folder = partition_folder(image.cluster_id, topic.name, topic.topic_id, number)
+        folder = folder_of(image, topic, pointer)
         key = f"{folder}/{pointer.manifest}"
         try:
-            stored = decode_manifest(self._object(key), key)
-            needed = {key, *(f"{folder}/{entry.name}" for entry in stored.objects)}
+            stored, parts = self.load(key)
+            needed = {f"{folder}/{each.name}" for each in (*parts, *stored.objects)}
             self._replaced_s.setdefault(key, (None, needed))
             records, end = {}, pointer.start_offset
             for entry in covered_by(stored, pointer).objects:
@@ -97,6 +112,16 @@ class Judge:
             end == pointer.end_offset, WHOLE, f"{key} ends at {end}, and its pointer at {pointer.end_offset}"
         )
         return records
+
+    def load(self, key):
+        async def get(part):
+            return self._object(part)
+
+        try:
+            load_manifest(get, key).send(None)  # nothing in it waits
+        except StopIteration as ended:
+            return ended.value
+        raise AssertionError("it has waited")
 
     def _object(self, key):
         require(key in self._bucket.objects, WHOLE, f"{key} is missing")
@@ -118,9 +143,9 @@ class Judge:
         return self._decoded[key]
 
     def check_tier(self, image, topic, number):
-        if self.expects_damage:
-            return
         pointer, ledger = topic.tiers[number], self.ledgers[topic.name, number]
+        if self.expects_damage or pointer.cluster_epoch != image.cluster_epoch:
+            return
         records = self.uploaded(image, topic, number)
         span = range(pointer.start_offset, pointer.end_offset)
         if not pointer.is_backup_only:
@@ -146,6 +171,9 @@ class Judge:
                         promise, f"{where}: offset {offset} is {records.get(offset)}, not {expected}"
                     )
 
+    def bucket_changed(self, kind, key):
+        require(not self.is_held and not key.startswith(self.foreign), HANDS_OFF, f"{kind} {key}")
+
     def object_deleted(self, key, now_s, delay_s):
         for manifest, (replaced_s, needed) in self._replaced_s.items():
             if key in needed and (replaced_s is None or now_s - replaced_s < delay_s - 1):
@@ -163,7 +191,7 @@ class Judge:
 
     def orphans(self, image):
         """Return the keys in the bucket that no pointer needs."""
-        needed = {f"{image.cluster_id}/{image.tier_store.marker}"}
+        needed = {key for key in self._bucket.objects if key.startswith(self.foreign)}
         for replaced_s, keys in self._replaced_s.values():
             needed |= keys if replaced_s is None else set()
         return sorted(

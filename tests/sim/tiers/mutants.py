@@ -2,18 +2,27 @@
 
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.replication.pushing import followed
 from streamkeep_broker.services import fetch
-from streamkeep_broker.tier import elections, partition_tier, planning, sweeper, uploader
+from streamkeep_broker.tier import (
+    adoption,
+    audit,
+    elections,
+    partition_tier,
+    planning,
+    store,
+    sweeper,
+    tiers,
+)
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.tier import names
 from streamkeep_coordinator.metadata import mirrors, tier_pointers, tier_store
 from tests.sim.mutant import Mutant, look_with
-from tests.sim.tiers import scenes
+from tests.sim.tiers import accidents, scenes
 
 
 @contextmanager
@@ -125,7 +134,29 @@ def adopt_nothing():
     async def nothing(tier, store, cuts):
         return None
 
-    return patch.object(uploader, "newest_complete", nothing)
+    return patch.object(adoption, "newest", nothing)
+
+
+def use_the_bucket_unasked():
+    return _all(
+        *(patch.object(each, "is_held", lambda _: False) for each in (store, partition_tier, tier_pointers))
+    )
+
+
+def write_before_adopting():
+    return patch.object(PartitionTier, "check_may_write", lambda self: None)
+
+
+def stay_in_the_folder():
+    return patch.object(tier_store, "choose", lambda record, choice, **_: setattr(record, "choice", choice))
+
+
+def write_no_note():
+    return patch.object(tiers, "_due_note", lambda tier, image: None)
+
+
+def check_no_object():
+    return patch.object(audit.Auditor, "_exists", AsyncMock(return_value=True))
 
 
 def upload_a_whole_mirror():
@@ -238,7 +269,37 @@ MUTANTS = (
         "tier-no-adoption",
         "an outdated pointer survives a forced recovery",
         adopt_nothing,
-        scenes.a_forced_recovery_adopts_the_newest_manifest,
+        accidents.a_recovered_cluster_waits_and_then_adopts_the_newest_manifest,
+    ),
+    _mutant(
+        "tier-not-held",
+        "a recovered cluster uses its bucket unasked",
+        use_the_bucket_unasked,
+        accidents.a_recovered_cluster_waits_and_then_adopts_the_newest_manifest,
+    ),
+    _mutant(
+        "tier-early-write",
+        "a leader takes records before it has looked in the bucket",
+        write_before_adopting,
+        accidents.restored_disks_lose_no_acknowledged_record_when_the_bucket_is_adopted,
+    ),
+    _mutant(
+        "tier-same-folder",
+        "a cluster that ignores its bucket stays in the old folder",
+        stay_in_the_folder,
+        accidents.restored_disks_that_ignore_the_bucket_undo_a_deletion_and_leave_its_folder_alone,
+    ),
+    _mutant(
+        "tier-no-note",
+        "a log does not record that it continues in a bucket",
+        write_no_note,
+        accidents.a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,
+    ),
+    _mutant(
+        "tier-unchecked",
+        "nobody checks that the objects exist",
+        check_no_object,
+        accidents.a_lost_object_is_noticed_and_its_records_stay_on_disk_until_it_is_uploaded_again,
     ),
     _mutant(
         "tier-compacts-ahead",

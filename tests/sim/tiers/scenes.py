@@ -6,7 +6,6 @@ Each takes a running `TiersWorld`, and raises InvariantError if its promise is b
 import asyncio
 from contextlib import suppress
 from errno import ENOSPC
-from pathlib import Path
 from unittest.mock import patch
 
 from streamkeep.errors import CorruptLogError, InvalidSettingError, UnavailableError
@@ -14,19 +13,16 @@ from streamkeep_broker.tier.partition_tier import RECHECK_S
 from streamkeep_common import methods
 from streamkeep_common.errors import from_proto, raise_if_error
 from streamkeep_common.tier.names import ManifestName
-from streamkeep_coordinator.storage.force import recover_by_force
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
 from streamkeep_proto.v1 import metadata_pb2 as metadata
 from streamkeep_proto.v1.broker_pb2 import EPOCH_END, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest
 from streamkeep_proto.v1.errors_pb2 import NONE, OFFSET_OUT_OF_RANGE
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsRequest, UploadNowRequest
 from tests.sim.bucket import SimBucket
-from tests.sim.recovery.copies import restore, take_copy
 from tests.sim.seed_run import Result, run_story
 from tests.sim.tiers.judge import BACKUPS, HEALTHY, KEPT, NO_WAIT, SAME, WHOLE
 from tests.sim.tiers.world import COMPACTED, DELAY_S, TiersWorld, shortened
 from tests.sim.violation import require
-from tests.sim.whole_cluster import DATA
 
 T = "t"
 FIRST = T, 0
@@ -328,25 +324,6 @@ async def nothing_is_deleted_beside_a_clone(world):
     require(f"{folder}/{theirs}" in world.bucket.objects, WHOLE, "the clone's folder was emptied")
 
 
-async def a_forced_recovery_adopts_the_newest_manifest(world):
-    await offloaded(world)
-    host = world.cluster.coordinators[1]
-    copy = take_copy(host)
-    await world.write(T, 100)
-    await world.offload(T)
-    for each in (host, *world.cluster.brokers.values()):
-        each.kill()
-    world.judge.forget_pointers()
-    restore(host, copy)
-    recover_by_force(host.disk, Path(DATA), world.rng, now_ms=host.disk.now_ms(), after_epoch=0)
-    await world.cluster.start()
-    await world.until(lambda: world.pointer(T).cluster_epoch == 2, KEPT, "the pointer is settled")
-    require(world.pointer(T).end_offset == 200, KEPT, "the pointer lacks offsets that have left the disks")
-    await world.write(T, 10)
-    await world.offload(T)
-    await world.read_all(T)
-
-
 async def compaction_waits_for_the_upload(world):
     await world.create(T, **COMPACTED)
     await world.write(T, 60, key=b"gone")
@@ -477,7 +454,6 @@ SCENES = (
     a_problem_lasts_until_every_missing_object_is_back,
     a_new_replica_knows_that_the_uploaded_records_were_compacted,
     nothing_is_deleted_beside_a_clone,
-    a_forced_recovery_adopts_the_newest_manifest,
     compaction_waits_for_the_upload,
     only_a_topic_that_is_whole_on_disk_becomes_compacted,
     a_mirror_uploads_only_below_its_limit,

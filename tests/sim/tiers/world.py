@@ -3,22 +3,31 @@
 import asyncio
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from itertools import count
+from pathlib import Path
 from unittest.mock import patch
 
 from streamkeep import Admin, Consumer, Producer
 from streamkeep.errors import OffsetOutOfRangeError
+from streamkeep_broker.log.directories.inventory import take_inventory
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier import sweeper, uploading
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import ENABLE_TIER
+from streamkeep_common.tier import manifests
+from streamkeep_common.tier.manifests import covered_by
+from streamkeep_coordinator.metadata.rebuild import rebuild
+from streamkeep_coordinator.storage.force import recover_by_force
+from streamkeep_coordinator.storage.rebuilt import write_rebuilt
 from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
+from streamkeep_proto.v1.tier_pb2 import TierManifest
 from tests.sim.bucket import SimBucket
 from tests.sim.disk import SimDisk
+from tests.sim.recovery.copies import restore, take_copy
 from tests.sim.recovery.restores import small_internal_topics
-from tests.sim.tiers.judge import HEALTHY, NO_ORPHANS, NO_WAIT, SAME, Judge, Written
+from tests.sim.tiers.judge import HEALTHY, LISTED, NO_ORPHANS, NO_WAIT, SAME, Judge, Written, folder_of
 from tests.sim.violation import InvariantError, require
-from tests.sim.whole_cluster import WholeCluster
+from tests.sim.whole_cluster import DATA, WholeCluster
 
 DELAY_S = 8.0
 CACHE_BYTES = 6_000
@@ -40,6 +49,7 @@ def shortened():
     with small_internal_topics(), ExitStack() as stack:
         stack.enter_context(patch.object(uploading, "OBJECT_BYTES", 2_500))
         stack.enter_context(patch.object(uploading, "BLOCK_BYTES", 900))
+        stack.enter_context(patch.object(manifests, "FEWEST_IN_BASE", 2))
         stack.enter_context(patch.object(sweeper, "LATE_REQUEST_MS", 35_000))
         yield
 
@@ -92,6 +102,7 @@ class TiersWorld:
             task.cancel()
 
     def _bucket_changed(self, kind, key):
+        self.judge.bucket_changed(kind, key)
         if kind == "delete":
             self.judge.object_deleted(key, self.now_s, DELAY_S)
 
@@ -174,6 +185,84 @@ class TiersWorld:
     def replace_disk(self, number):
         host = self.cluster.brokers[number]
         host.disk = SimDisk(self.simulation.rng(f"disk/{self.now_s}"), now_ms=host.disk.now_ms)
+
+    def copy(self, *, disks):
+        """Copy the ledgers, the coordinator's directory and, with `disks`, the brokers'."""
+        hosts = [self.cluster.coordinators[1], *(self.cluster.brokers.values() if disks else ())]
+        ledgers = {named: dict(each) for named, each in self.judge.ledgers.items()}
+        return [(each, take_copy(each)) for each in hosts], ledgers
+
+    async def recover(self, copy=None):
+        """Stop every server, and start again from `copy` by force or, without one, by a rebuild."""
+        host, epoch = self.cluster.coordinators[1], self.image.cluster_epoch
+        for each in (host, *self.cluster.brokers.values()):
+            each.kill()
+        await self.until(lambda: not self.bucket.in_flight, "late requests arrive")
+        await asyncio.sleep(2)  # for listings to catch up
+        self.judge.forget_pointers()
+        self.judge.is_held = True
+        for each, files in [(host, {})] if copy is None else copy[0]:
+            restore(each, files)
+        if copy is None:
+            found = rebuild([take_inventory(it.disk, Path(DATA)) for it in self.cluster.brokers.values()])
+            names = {
+                "cluster_id": found.cluster_id,
+                "cluster_epoch": found.cluster_epoch,
+                "coordinator_id": 1,
+            }
+            address, now_ms = self.cluster.coordinator_addresses[0], host.disk.now_ms()
+            write_rebuilt(
+                host.disk, Path(DATA), self.rng, found.records(), address=address, now_ms=now_ms, **names
+            )
+        else:
+            recover_by_force(host.disk, Path(DATA), self.rng, now_ms=host.disk.now_ms(), after_epoch=epoch)
+        await self.cluster.start()
+        await self.until(
+            lambda: self.image.cluster_epoch > epoch and not self.image.offline_partition_count,
+            NO_WAIT,
+            "elections",
+        )
+
+    async def adopt(self):
+        self.judge.is_held = False
+        await self.admin.adopt_bucket(timeout_ms=PATIENCE_MS)
+
+    async def ignore(self):
+        folder = self.image.tier_store.folder or self.image.cluster_id
+        self.judge.foreign += (f"{folder}/",)
+        self.judge.is_held, self.judge.may_start_over = False, True
+        await self.admin.ignore_bucket(timeout_ms=PATIENCE_MS)
+
+    def lose(self, key):
+        """Take an object or a manifest out of the bucket."""
+        self.judge.expects_damage = self.judge.may_start_over = True
+        self.judge.forget_pointers()
+        del self.bucket.objects[key]
+
+    async def repair(self, lost, **options):
+        """Repair the bucket, which has lost the offsets `lost`, and return what is gone, by partition."""
+        options["timeout_ms"] = PATIENCE_MS
+        gone = {}
+        while (plan := await self.admin.repair_tier(validate_only=True, **options)).details:
+            for each in (await self.admin.repair_tier(plan=plan, **options)).details:
+                gone.setdefault((each.topic, each.partition), set()).update(each.offsets or ())
+        for named, offsets in gone.items():
+            require(offsets <= set(lost.get(named, ())), LISTED, f"{named} has given up {sorted(offsets)}")
+            for offset in offsets:
+                self.judge.ledgers[named].pop(offset, None)
+        self.judge.expects_damage = False
+        self.judge.forget_pointers()
+        self.judge.pointers_changed(self.image, self.now_s)
+        return {named: each for named, each in gone.items() if each}
+
+    def entries(self, topic, partition=0):
+        """Return the objects that the partition's pointer covers, by key."""
+        pointer = self.pointer(topic, partition)
+        folder = folder_of(self.image, self.image.topic(topic), pointer)
+        manifest = (
+            self.judge.load(f"{folder}/{pointer.manifest}").manifest if pointer.manifest else TierManifest()
+        )
+        return {f"{folder}/{each.name}": each for each in covered_by(manifest, pointer).objects}
 
     def producer(self, **options):
         return Producer(

@@ -88,7 +88,7 @@ async def test_a_restore_undoes_a_deletion_and_never_overwrites_a_topic(world):
     assert found == [[b"a"], [b"a", b"b", b"c"], [b"a", b"b", b"c"]]
     await east.write("t", [b"d"])
     await world.back_up(topics=["t"])
-    await world.restore()
+    await world.restore(topics=["t"])
     assert await world.west.values("t") == [[b"a", b"b", b"c", b"d"]]
 
 
@@ -111,7 +111,7 @@ async def test_a_missing_or_damaged_object_is_named_and_skipped_only_on_request(
     assert await world.west.state("t") == "mirror"
     (unfinished,) = await world.west.admin.describe_topics(["t"])
     (notice,) = problems(ClusterState(DescribeQuorumResponse(), [], [unfinished], {}))
-    assert notice.kind == "restore" and "read-only (t)" in notice.problem
+    assert notice.kind == "restore" and "neither read nor written (t)" in notice.problem
     assert "backup restore" in read_only_error("t", unfinished.mirror).advice
     assert (await world.restore(skip_missing=True)).missing == [damaged]
     del world.bucket.objects[second]

@@ -6,6 +6,7 @@ make sim WORLD=tiers SEEDS=300        make sim WORLD=tiers SEED=17 (with its tra
 import pytest
 
 from tests.sim.seeds import seeds
+from tests.sim.tiers.accidents import ACCIDENTS
 from tests.sim.tiers.scenes import SCENES, play
 from tests.sim.tiers.story import run_seed
 
@@ -15,6 +16,6 @@ def test_a_tiered_topic_stays_one_log_under_faults(seed):
     assert run_seed(seed).counts["released"]
 
 
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scene", SCENES + ACCIDENTS)
 def test_that(scene):
     play(scene)

@@ -3,6 +3,7 @@
 import pytest
 
 from streamkeep.backup import pieces, plans, stored
+from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 from streamkeep_proto.v1.tier_pb2 import TierManifest
@@ -63,7 +64,24 @@ def test_a_manifest_that_has_moved_on_from_the_point_is_refused(change, reason):
     assert reason in pieces.mismatch(TierManifest(**fitting | change), point)
 
 
-@pytest.mark.parametrize(("age_days", "retention_ms"), [(6, None), (8, "-1")])
-def test_retention_does_not_empty_a_topic_that_is_restored_from_an_old_backup(age_days, retention_ms):
-    topic = plans.new_topic(backup_with(), "t", "t", "link", starts={}, now_ms=age_days * DAY_MS)
-    assert topic.settings.get("retention_ms") == retention_ms
+@pytest.mark.parametrize(
+    ("settings", "held"),
+    [
+        ({}, (7 * DAY_MS, -1)),
+        ({"retention_ms": "-1", "retention_bytes": "5"}, (-1, 5)),
+        ({"cleanup_policy": "compact,delete", "retention_ms": "1"}, (1, -1)),
+        ({"cleanup_policy": "compact"}, None),
+        ({"retention_ms": "-1"}, None),
+    ],
+)
+def test_a_restore_suspends_every_limit_that_could_delete_a_record(settings, held):
+    backup = backup_with()
+    backup.topics[0].settings.update(settings)
+    restored = TopicSettings.of(plans.new_topic(backup, "t", "t", "link", starts={}).settings)
+    assert not restored.deletes or restored.retention_ms == restored.retention_bytes == -1
+    found = plans.held_retention(backup, "t")
+    assert (found and (found.retention_ms, found.retention_bytes)) == held
+    commands = [each.text for each in plans.retention_findings(backup, {"t": "t"}, is_recorded=False)]
+    assert [f"topic alter t --set retention_ms={held[0]} " in each for each in commands] == [True] * bool(
+        held
+    )

@@ -63,7 +63,11 @@ def test_a_deposed_leader_does_not_hide_its_successors_report():
 
 
 @pytest.mark.parametrize("variable", ["STREAMKEEP_TIER", "STREAMKEEP_BROKER_TIER"])
-@pytest.mark.parametrize("command", [tier.verify, *backup.backup.commands.values()], ids=lambda it: it.name)
+@pytest.mark.parametrize(
+    "command",
+    [tier.verify, *(it for it in backup.backup.commands.values() if it is not backup.apply_retention)],
+    ids=lambda it: it.name,
+)
 def test_every_command_that_opens_the_bucket_finds_the_same_endpoint(monkeypatch, command, variable):
     monkeypatch.setenv(f"{variable}_OPTIONS", "endpoint=http://127.0.0.1:1")
     monkeypatch.setenv(f"{variable}_CREDENTIALS", "./keys")

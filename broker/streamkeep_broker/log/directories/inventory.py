@@ -7,6 +7,7 @@ from pathlib import Path
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError, read_identity
 from streamkeep_broker.log.directories.partition_name import ORPHANED_SUFFIX, parse_directory_name
 from streamkeep_broker.log.directories.position_file import read_position
+from streamkeep_broker.log.directories.tier_note import read_tier_note
 from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.segment.files import LEADER_EPOCHS_NAME
 from streamkeep_common.inventory import Inventory, InventoryLog
@@ -23,7 +24,13 @@ def take_inventory(disk: Disk, path: Path) -> Inventory:
         raise DirectoryRefusedError(f"{path} is not a log directory of a broker that has joined a cluster.")
     names = sorted(disk.list_directory(path))
     logs = [
-        InventoryLog(parsed.topic, parsed.topic_id, parsed.partition, _leader_epoch(disk, path / name))
+        InventoryLog(
+            parsed.topic,
+            parsed.topic_id,
+            parsed.partition,
+            _leader_epoch(disk, path / name),
+            read_tier_note(disk, path / name),
+        )
         for name in names
         if (parsed := parse_directory_name(name)) is not None
     ]

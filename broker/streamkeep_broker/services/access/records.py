@@ -127,6 +127,7 @@ RECORD_RULES: Rules = {
     methods.DESCRIBE_LOG_DIRS: Rule(_describe_log_dirs),
     methods.DESCRIBE_UPLOADS: Rule(on_cluster(DESCRIBE)),
     methods.UPLOAD_NOW: Rule(on_cluster(ALTER)),
+    methods.REPAIR_UPLOADS: Rule(on_cluster(ALTER)),
     methods.DESCRIBE_LOAD: Rule(on_cluster(DESCRIBE)),
     methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE)),
     methods.REPLICATE: BROKERS_ONLY,

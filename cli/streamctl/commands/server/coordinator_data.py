@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,13 +15,23 @@ from streamctl.invocation import Invocation, dry_run_option, local_options, pass
 from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.findings import note_findings
 from streamctl.ui.output import confirm, emit, emit_item, note
 
 if TYPE_CHECKING:
+    from streamkeep_common.findings import Finding
+    from streamkeep_common.tier.recovery import Choice
     from streamkeep_coordinator.storage.force import ForcedRecovery
     from streamkeep_coordinator.storage.inspect import Item
 
 _existing_directory = click.Path(exists=True, file_okay=False, path_type=Path)
+
+bucket_option = click.option(
+    "--bucket",
+    type=click.Choice(["adopt", "ignore"]),
+    help="Adopt the newer state in the cluster's bucket, or ignore it and continue in a new folder.  "
+    "[default: leave it alone until `streamctl tier adopt` or `ignore`]",
+)
 
 
 @click.group(cls=NounGroup)
@@ -45,7 +55,7 @@ def dump(invocation: Invocation, /, *, data_dir: Path, records: bool) -> None:
     from streamkeep_coordinator.storage.inspect import Kind, inspect
 
     found = damaged = 0
-    for item in inspect(RealDisk(), data_dir.absolute()):
+    for item in inspect(RealDisk(read_only=True), data_dir.absolute()):
         _write(invocation, item, with_records=records)
         found += 1
         damaged += item.kind is Kind.DAMAGE
@@ -88,6 +98,7 @@ def _write(invocation: Invocation, item: Item, *, with_records: bool) -> None:
     metavar="EPOCH",
     help="The cluster's latest epoch, if it was recovered since this directory was copied.",
 )
+@bucket_option
 @dry_run_option
 @yes_option
 @local_options
@@ -100,6 +111,7 @@ def recover(
     data_dir: Path,
     address: str,
     after_epoch: int,
+    bucket: str | None,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -121,13 +133,13 @@ def recover(
             "this creates a new cluster from one coordinator's data, and loses any changes that only "
             "the others had; pass --force-new-cluster if the other coordinators are permanently lost"
         )
-    planned = _recover(data_dir, address, after_epoch, dry_run=True)
+    planned = _recover(data_dir, address, after_epoch, bucket, dry_run=True)
     _show(invocation, planned)
     if dry_run:
         note("Nothing was changed.")
         return
     confirm_recovery("Recover by force? This cannot be undone.", yes=yes)
-    done = _recover(data_dir, address, after_epoch, dry_run=False)
+    done = _recover(data_dir, address, after_epoch, bucket, dry_run=False)
     note(
         f"Coordinator {done.coordinator_id} is the only one of cluster {done.cluster_id} in epoch"
         f" {done.cluster_epoch}. Start it, then add others with `streamctl quorum add`."
@@ -141,12 +153,21 @@ def confirm_recovery(question: str, *, yes: bool) -> None:
     confirm(question, yes=yes)
 
 
-def _recover(data_dir: Path, address: str, after_epoch: int, *, dry_run: bool) -> ForcedRecovery:
+def bucket_choice(bucket: str | None, undecided: Choice) -> Choice:
+    from streamkeep_proto.v1.metadata_pb2 import BUCKET_ADOPTED, BUCKET_IGNORED
+
+    return {None: undecided, "adopt": BUCKET_ADOPTED, "ignore": BUCKET_IGNORED}[bucket]
+
+
+def _recover(
+    data_dir: Path, address: str, after_epoch: int, bucket: str | None, *, dry_run: bool
+) -> ForcedRecovery:
     import random
 
     from streamkeep_common.seams.real.clock import RealClock
     from streamkeep_common.seams.real.disk import RealDisk
     from streamkeep_coordinator.storage.force import recover_by_force
+    from streamkeep_proto.v1.metadata_pb2 import BUCKET_UNDECIDED
 
     path = data_dir.absolute()
     now_ms = RealClock().now_ms()
@@ -157,6 +178,7 @@ def _recover(data_dir: Path, address: str, after_epoch: int, *, dry_run: bool) -
         now_ms=now_ms,
         address=address,
         after_epoch=after_epoch,
+        bucket=bucket_choice(bucket, BUCKET_UNDECIDED),
         dry_run=dry_run,
     )
 
@@ -167,23 +189,28 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
         for member in planned.former
         if member.coordinator_id != planned.coordinator_id
     ]
-    data = asdict(planned) | {"lost": lost}
-    del data["former"]
+    details = _findings(planned)
+    data = asdict(replace(planned, former=[], store=None)) | {
+        "lost": lost,
+        "details": [it.to_json() for it in details],
+    }
+    del data["former"], data["store"]
     columns = ("CLUSTER", "NEW EPOCH", "COORDINATOR", "ADDRESS", "TERM", "LAST INDEX", "COMMITTED")
     cells = (planned.coordinator_id, planned.address, planned.term, planned.last_index)
     row = (planned.cluster_id, planned.cluster_epoch, *cells, planned.committed_index)
     emit(invocation, data, Table(columns, [row]))
-    for member in lost:
-        note(
-            f"Coordinator {member['id']} at {member['address']} is dropped, along with any changes "
-            "that only it had."
-        )
-    note(
-        "Partitions that were created after this log's last entry are dropped, and those that were since "
-        "moved to other brokers, as by a rebalance, START EMPTY. Brokers keep their files as *.orphaned: "
-        "`streamctl cluster health` lists them, and `streamctl log restore` copies their records back. If "
-        "this is an old copy, `streamctl coordinator rebuild` keeps them in place instead, but loses all "
-        "settings and users."
-    )
-    if planned.uncommitted:
-        note(f"The last {planned.uncommitted} entries may never have been committed; recovery commits them.")
+    note_findings(details)
+
+
+def _findings(planned: ForcedRecovery) -> list[Finding]:
+    from streamctl.commands.server import recovery_findings as kinds
+    from streamkeep_common.tier.recovery import bucket_findings
+
+    others = (each for each in planned.former if each.coordinator_id != planned.coordinator_id)
+    return [
+        *(kinds.COORDINATOR_DROPPED(item=each.coordinator_id, address=each.address) for each in others),
+        kinds.PARTITIONS_DROPPED(),
+        *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
+        *([kinds.LEVEL_RAISED()] if planned.raises_feature_level else []),
+        *bucket_findings(planned.store),
+    ]

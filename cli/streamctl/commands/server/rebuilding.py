@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from streamctl.commands.server.coordinator_data import confirm_recovery
+from streamctl.commands.server.coordinator_data import bucket_choice, bucket_option, confirm_recovery
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, dry_run_option, local_options, pass_invocation, yes_option
 from streamctl.reports.table import Table
 from streamctl.text import counted
+from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
 
 if TYPE_CHECKING:
+    from streamkeep_common.findings import Finding
     from streamkeep_common.inventory import Inventory
     from streamkeep_coordinator.metadata.rebuild import Rebuilt
 
@@ -66,6 +68,7 @@ def inventory(invocation: Invocation, /, *, directories: tuple[Path, ...]) -> No
 @click.option(
     "--allow-incomplete", is_flag=True, help="Rebuild although replicas or partitions seem to be missing."
 )
+@bucket_option
 @dry_run_option
 @yes_option
 @local_options
@@ -79,6 +82,7 @@ def rebuild(
     coordinator_id: int,
     address: str,
     allow_incomplete: bool,
+    bucket: str | None,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -90,16 +94,24 @@ def rebuild(
 
     Records, group offsets, queues and transactions are kept. Topic settings, users, ACLs, quotas and mirror
     states are lost. Rebuilt topics keep all their records until you set their retention. If a coordinator's
-    directory survives, even an old one, `coordinator recover` keeps the settings that it knows.
+    directory survives, even an old one, `coordinator recover` keeps the settings that it knows. Tiered topics
+    wait until you adopt or ignore the bucket, which their logs name.
 
     \b
     streamctl coordinator rebuild --data-dir /var/lib/coordinator --address c1:7101 broker-*.json
     """
+    import random
+
+    from streamkeep_common.tier.names import new_token
+    from streamkeep_common.tier.recovery import choose
     from streamkeep_coordinator.metadata import rebuild as rebuilding
 
     _check_address(address)
     inventories = [each for source in sources for each in _of_source(source)]
     rebuilt = rebuilding.rebuild(inventories)
+    if (store := rebuilt.store) is not None:
+        token = new_token(random.SystemRandom())
+        choose(store, bucket_choice(bucket, store.choice), cluster_id=rebuilt.cluster_id, token=token)
     _show(invocation, rebuilt, orphaned=sum(each.orphaned for each in inventories))
     _check_complete(rebuilt, allow_incomplete=allow_incomplete)
     if dry_run:
@@ -126,7 +138,7 @@ def _of_directory(path: Path) -> list[Inventory]:
     from streamkeep_broker.log.directories.shard_directories import shards_with_logs
     from streamkeep_common.seams.real.disk import RealDisk
 
-    disk, path = RealDisk(), path.absolute()
+    disk, path = RealDisk(read_only=True), path.absolute()
     return [take_inventory(disk, each) for each in (path, *shards_with_logs(disk, path).values())]
 
 
@@ -157,27 +169,33 @@ def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
         }
         for topic in rebuilt.topics
     ]
-    brokers = sorted(rebuilt.directories)
+    brokers, details = sorted(rebuilt.directories), _findings(rebuilt, orphaned)
     data = {"cluster_id": rebuilt.cluster_id, "cluster_epoch": rebuilt.cluster_epoch, "brokers": brokers}
     rows = [(each.name, each.partitions, each.replication_factors) for each in rebuilt.topics]
     emit(
         invocation,
-        data | {"topics": topics, "signs_of_omission": rebuilt.signs_of_omission},
+        data
+        | {
+            "topics": topics,
+            "signs_of_omission": rebuilt.signs_of_omission,
+            "details": [each.to_json() for each in details],
+        },
         Table(("TOPIC", "PARTITIONS FOUND", "REPLICATION FACTOR FOUND"), rows),
     )
     note(f"Found {counted(len(topics), 'topic')} on these brokers: {', '.join(map(str, brokers))}.")
-    note(
-        "UNKNOWN: the directories do not record the cluster's other brokers, nor any topic's partition count "
-        "or replication factor. If one was left out, topics may be absent or have fewer replicas, or fewer "
-        "partitions, which sends keys to other partitions. Compare these numbers with what you expect."
-    )
-    for name, reason in rebuilt.renamed.items():
-        note(f"One topic is now named {name}, because {reason}.")
-    if orphaned:
-        note(
-            f"The rebuild leaves out {counted(orphaned, 'orphaned log')} from an earlier recovery. Copy "
-            "their records with `streamctl log restore` once the cluster runs."
-        )
+    note_findings(details)
+
+
+def _findings(rebuilt: Rebuilt, orphaned: int) -> list[Finding]:
+    from streamctl.commands.server import recovery_findings as kinds
+    from streamkeep_common.tier.recovery import bucket_findings
+
+    return [
+        kinds.SIZES_UNKNOWN(),
+        *(kinds.TOPIC_RENAMED(topic=name, why=why) for name, why in rebuilt.renamed.items()),
+        *([kinds.ORPHANS_LEFT_OUT(logs=counted(orphaned, "orphaned log"))] if orphaned else []),
+        *([kinds.BUCKET_UNKNOWN()] if rebuilt.store is None else bucket_findings(rebuilt.store)),
+    ]
 
 
 def _check_complete(rebuilt: Rebuilt, *, allow_incomplete: bool) -> None:

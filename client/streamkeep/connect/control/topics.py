@@ -63,6 +63,7 @@ async def ensure_topic(client: Client, name: str, spec: TopicSpec, replication_f
                 partitions=spec.partitions,
                 replication_factor=replication_factor,
                 settings=spec.settings,
+                prefer_tier=True,
             )
 
 

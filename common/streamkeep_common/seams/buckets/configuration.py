@@ -112,6 +112,7 @@ def configure(
     if foreign := sorted(chosen.keys() - {*_COMMON_OPTIONS, *_OPTIONS[scheme]}):
         raise ValueError(f"tier_options: {scheme}:// buckets have no option {foreign[0]}")
     variables = environment if key_file is None else _file_variables(key_file)
+    _check_together(chosen)
     keys = {
         key: value
         for key, names in _KEYS[scheme].items()
@@ -126,6 +127,13 @@ def configure(
         raise ValueError("tier_credentials: a key contains a character that no key has")
     forced = {"credential_type": kind} if scheme == "az" else {}
     return StoreConfiguration(chosen | keys | forced, tuple(keys.values()))
+
+
+def _check_together(options: Mapping[str, str]) -> None:
+    """Raise ValueError for an option that the library would ignore, because it depends on another."""
+    if not options.get("server_side_encryption", "").startswith("aws:kms"):
+        for name in sorted(options.keys() & {"sse_kms_key_id", "sse_bucket_key_enabled"}):
+            raise ValueError(f"tier_options: {name} has no effect without server_side_encryption=aws:kms")
 
 
 def _file_variables(text: str) -> dict[str, str]:

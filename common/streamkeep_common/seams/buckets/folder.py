@@ -36,6 +36,7 @@ T = TypeVar("T")
 _THREADS: Final = 8
 _ABANDONED_AFTER_MS: Final = 24 * 3_600_000
 _DENIED: Final = (errno.EACCES, errno.EPERM, errno.EROFS)
+_OF_FILE_SYSTEMS: Final = ("lost+found", "#recycle", "#snapshot", "$RECYCLE.BIN", "System Volume Information")
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError, IsADirectoryError)
 
 
@@ -77,7 +78,7 @@ class FolderBucket:
 
         def folders() -> list[str]:
             entries = self._entries(self._root / prefix) or []
-            return [entry for entry in entries if any(self._objects(f"{prefix}{entry}/"))]
+            return [entry for entry in entries if self._may_have_objects(prefix, entry)]
 
         return await self._run("list", prefix, folders)
 
@@ -155,6 +156,15 @@ class FolderBucket:
             return self._disk.list_directory(path)
         except _ABSENT:
             return None
+
+    def _may_have_objects(self, prefix: str, entry: str) -> bool:
+        """A folder that may not be read is left out only if it belongs to the file system itself."""
+        try:
+            return any(self._objects(f"{prefix}{entry}/"))
+        except PermissionError:
+            if entry in _OF_FILE_SYSTEMS or entry.startswith("."):
+                return False
+            raise
 
     def _objects(self, prefix: str) -> Iterator[StoredObject]:
         for entry in self._entries(self._root / prefix) or []:

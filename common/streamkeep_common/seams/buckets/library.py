@@ -16,6 +16,7 @@ _EMULATOR = re.compile(r"(azure_storage_)?use_emulator", re.IGNORECASE)
 _KEY_ID = re.compile(r"(aws_)?access_key_id", re.IGNORECASE)
 _SECRET_KEY = re.compile(r"(aws_)?secret_access_key", re.IGNORECASE)
 _TOKEN = re.compile(r"(aws_)?(session_)?token", re.IGNORECASE)
+_VIRTUAL = re.compile(r"(aws_)?virtual_hosted_style_request", re.IGNORECASE)
 _ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
 
 
@@ -31,6 +32,7 @@ def open_store(
     if endpoint := _option(options, _ENDPOINT):
         if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
             raise ValueError("options: endpoint must be a URL such as https://host:9000")
+        _check_names_bucket(endpoint, urlsplit(url).netloc, options)
         client.setdefault("allow_http", endpoint.startswith("http://"))
     return _store(url, options | {"client_options": client, "retry_config": {"max_retries": retries}})
 
@@ -41,6 +43,17 @@ def cause_of(error: Exception) -> str:
     """
     message = str(error).partition("\n\nDebug source")[0]
     return f"{found[2]} ({found[1]})" if (found := _ERROR_BODY.search(message)) else message
+
+
+def _check_names_bucket(endpoint: str, bucket: str, options: Mapping[str, Any]) -> None:
+    """In virtual-hosted style the library uses an endpoint as it is, and sends the bucket's name nowhere."""
+    is_virtual = _option(options, _VIRTUAL).lower() in ("true", "1", "on", "yes", "y")
+    parts = urlsplit(endpoint)
+    if is_virtual and not parts.netloc.startswith(f"{bucket}.") and parts.path.strip("/") != bucket:
+        raise ValueError(
+            "options: with virtual_hosted_style_request, the endpoint must name the bucket, as in "
+            f"https://{bucket}.host:9000"
+        )
 
 
 def _option(options: Mapping[str, Any], spellings: re.Pattern[str]) -> str:

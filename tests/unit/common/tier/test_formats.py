@@ -1,12 +1,24 @@
 """What is read from a bucket is exactly what was written there, or an error that names the object."""
 
+from unittest.mock import patch
+
 import pytest
 from crc32c import crc32c
 
 from streamkeep_common.records.frame import batch_to_frame
-from streamkeep_common.tier.manifests import covered_by, decode_manifest, pointer_to
+from streamkeep_common.tier import manifests
+from streamkeep_common.tier.manifests import (
+    Loaded,
+    Part,
+    covered_by,
+    decode_manifest,
+    load_manifest,
+    pointer_to,
+    to_store,
+)
 from streamkeep_common.tier.names import ManifestName, generation_of, object_name, parse_manifest_name
 from streamkeep_common.tier.objects import check_object, encode_index
+from streamkeep_common.tier.salvage import Examined, gaps, salvaged
 from streamkeep_common.tier.sealing import DamagedObjectError, seal
 from streamkeep_common.tier.sweep import committed_history, foreign_manifest, oldest_needed, unneeded
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
@@ -83,7 +95,70 @@ def test_the_sweep_keeps_what_was_current_within_the_delay_and_what_is_not_its_o
         SECOND,
         THIRD,
     ]
-    assert set(unneeded(names, manifest(SECOND, kept))) == {str(FIRST), str(ORPHAN), expired.name}
+    assert set(unneeded(names, Loaded(manifest(SECOND, kept), (Part(str(SECOND), 20),)))) == {
+        str(FIRST),
+        str(ORPHAN),
+        expired.name,
+    }
     assert foreign_manifest(names, history) is None
     clones = ManifestName(3, "f" * 16, ORPHAN.token, 2_000)
     assert foreign_manifest([*names, str(clones)], history) == clones
+
+
+async def upload(bucket, loaded, generation, *, kept=10**9):
+    """Store a manifest with one more object, and with only the last `kept` ones."""
+    entries = [*loaded.manifest.objects, entry(generation - 1, generation, generation)][-kept:]
+    stored, loaded = to_store(
+        manifest(ManifestName(generation, "a" * 16, "0" * 16, 0), *entries), loaded.parts
+    )
+    bucket[f"f/{stored.name}"] = seal(stored)
+    return loaded
+
+
+def reader(bucket):
+    async def get(key):
+        return bucket[key]
+
+    return get
+
+
+async def test_manifests_take_space_in_proportion_to_the_objects_and_load_with_few_requests():
+    bucket, loaded, sizes = {}, Loaded(TierManifest()), {}
+    with patch.object(manifests, "MOST_IN_BASE", 64):
+        for generation in range(1, 513):
+            loaded = await upload(bucket, loaded, generation)
+            sizes[generation] = sum(map(len, bucket.values()))
+    assert sizes[512] < 2.1 * sizes[256] < 2.1**2 * sizes[128]
+    assert await load_manifest(reader(bucket), f"f/{loaded.manifest.name}") == loaded
+    assert len(loaded.manifest.objects) == 512 and len(loaded.parts) <= 512 // 64 + 3
+
+
+async def test_the_sweep_keeps_the_bases_of_every_later_manifest_while_objects_expire():
+    bucket, loaded, history = {}, Loaded(TierManifest()), []
+    for generation in range(1, 150):
+        history.append(loaded := await upload(bucket, loaded, generation, kept=50))
+        for name in unneeded([key[2:] for key in bucket], history[-10:][0]):
+            del bucket[f"f/{name}"]
+        for each in history[-10:]:
+            assert await load_manifest(reader(bucket), f"f/{each.manifest.name}") == each
+    assert len(bucket) < 15
+
+
+@pytest.mark.parametrize(
+    ("found", "chain", "missing"),
+    [
+        ([(0, 10, 1), (10, 30, 2)], [(0, 10), (10, 30)], []),
+        ([(0, 10, 1), (20, 30, 3)], [(0, 10), (20, 30)], [range(10, 20)]),
+        (
+            [(0, 20, 1), (0, 8, 1), (8, 12, 1), (20, 30, 2)],
+            [(0, 20), (20, 30)],
+            [],
+        ),  # a failed, shorter upload
+        ([(0, 25, 1), (0, 15, 1), (15, 30, 2)], [(0, 15), (15, 30)], []),  # a failed, longer one
+        ([(0, 20, 1), (20, 40, 2), (5, 25, 3)], [(0, 5), (5, 25)], [range(25, 30)]),  # a mirror's cut at 5
+    ],
+)
+def test_objects_are_put_in_order_without_their_manifest(found, chain, missing):
+    objects = salvaged([Examined(entry(*each), []) for each in found], TierRecord(end_offset=30)).objects
+    assert [(each.base_offset, each.end_offset) for each in objects] == chain
+    assert gaps(objects, range(30)) == missing

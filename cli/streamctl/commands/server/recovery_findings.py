@@ -1,0 +1,55 @@
+"""The kinds of finding that `coordinator recover` and `rebuild` report, apart from those about a bucket."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamkeep_common.findings import Kind, Severity
+
+COORDINATOR_DROPPED: Final = Kind(
+    "coordinator-dropped",
+    Severity.WARNING,
+    "Coordinator {item} at {address} is dropped, along with any changes that only it had.",
+)
+PARTITIONS_DROPPED: Final = Kind(
+    "later-partitions-dropped",
+    Severity.WARNING,
+    "Partitions that were created after this log's last entry are dropped, and those that were since moved "
+    "to other brokers, as by a rebalance, START EMPTY. Brokers keep their files as *.orphaned: `streamctl "
+    "cluster health` lists them, and `streamctl log restore` copies their records back. If this is an old "
+    "copy, `streamctl coordinator rebuild` keeps them in place instead, but loses all settings and users.",
+)
+ENTRIES_COMMITTED: Final = Kind(
+    "entries-committed",
+    Severity.NOTICE,
+    "The last {entries} entries may never have been committed; recovery commits them.",
+)
+LEVEL_RAISED: Final = Kind(
+    "feature-level-raised",
+    Severity.WARNING,
+    "The recovery raises the feature level, because older brokers would go on using the bucket. Upgrade "
+    "every server before it starts, or pass --bucket adopt to keep the level.",
+)
+SIZES_UNKNOWN: Final = Kind(
+    "sizes-unknown",
+    Severity.WARNING,
+    "UNKNOWN: the directories do not record the cluster's other brokers, nor any topic's partition count or "
+    "replication factor. If one was left out, topics may be absent or have fewer replicas, or fewer "
+    "partitions, which sends keys to other partitions. Compare these numbers with what you expect.",
+)
+TOPIC_RENAMED: Final = Kind(
+    "rebuilt-topic-renamed", Severity.WARNING, "One topic is now named {topic}, because {why}."
+)
+ORPHANS_LEFT_OUT: Final = Kind(
+    "orphans-left-out",
+    Severity.WARNING,
+    "The rebuild leaves out {logs} from an earlier recovery. Copy their records with `streamctl log restore` "
+    "once the cluster runs.",
+)
+BUCKET_UNKNOWN: Final = Kind(
+    "bucket-unknown",
+    Severity.NOTICE,
+    "No log names a bucket. If the cluster had one under release 0.2.0, whose logs do not, run "
+    "`streamctl tier enable URL` and set tier=on before any client starts: until then, records that are only "
+    "in the bucket count as deleted.",
+)

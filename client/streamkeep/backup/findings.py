@@ -1,0 +1,93 @@
+"""The kinds of finding that backups and restores report. docs/guides/backup.md lists their codes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamkeep_common.findings import Kind, Severity
+
+_NOTICE, _WARNING = Severity.NOTICE, Severity.WARNING
+
+NOTED_AT_CREATION: Final = Kind("backup-lacks", _WARNING, "{what}")
+PARTIAL: Final = Kind("backup-partial", _WARNING, "backup {item} is partial: it lacks {lacking}")
+MAY_BE_PARTIAL: Final = Kind(
+    "backup-may-be-partial",
+    _WARNING,
+    "backup {item} does not record whether it is whole, and lacks {lacking}, which the one before it has",
+)
+PASSED_OVER: Final = Kind(
+    "backup-passed-over",
+    _WARNING,
+    "the newer backups {items} are partial, so this takes an older one; choose one of them with --name",
+)
+EXPIRED: Final = Kind(
+    "backup-expired", _WARNING, "the backup has expired, so its cluster may delete its objects at any time"
+)
+OBJECT_SKIPPED: Final = Kind("object-skipped", _WARNING, "{why}")
+LATEST: Final = Kind(
+    "latest-records",
+    _WARNING,
+    "the records that were uploaded after the backup may include parts of transactions, and groups will "
+    "process them again",
+)
+GROWN: Final = Kind(
+    "partitions-added",
+    _WARNING,
+    "partitions were added to {topic} after the backup, so it gets {total}, up to the last one with uploads; "
+    "groups have no offsets in the added ones",
+)
+NO_BUCKET: Final = Kind(
+    "no-bucket", _WARNING, "this cluster has no bucket, so the topics get tier=off and must fit on its disks"
+)
+RENAMED: Final = Kind(
+    "topic-renamed",
+    _WARNING,
+    "under a new name, the topic gets no group offsets and no queues, and counts as another topic",
+)
+REPLACED: Final = Kind(
+    "empty-topic-replaced", _NOTICE, "the restore replaces {topics}, which never had a record"
+)
+RETENTION_HELD: Final = Kind(
+    "retention-held",
+    _WARNING,
+    "the retention of {topics} is suspended, so that no restored record is deleted; to apply it again, run "
+    "`{command}`",
+)
+NOT_COMPACTED: Final = Kind(
+    "not-compacted",
+    _NOTICE,
+    "until {topics} are compacted again, readers may see values that had been replaced or erased",
+)
+ACL_ADDED: Final = Kind("acl-added", _NOTICE, "adds the ACL {item}")
+QUEUE_INEXACT: Final = Kind(
+    "queue-inexact",
+    _WARNING,
+    "the queues {groups} do not get their whole state, so finished jobs may run again",
+)
+APPLICATION_WHOLE: Final = Kind(
+    "application-whole", _NOTICE, "the Streams application {group} resumes from the backup, with its state"
+)
+APPLICATION_DIVIDED: Final = Kind(
+    "application-divided",
+    _WARNING,
+    "only a part of the Streams application {group} goes back to the backup, without {topics}: it may "
+    "repeat or lack results, and if its offsets and its state no longer belong together, it stops and says "
+    "how to go on",
+)
+CONNECTOR_REWOUND: Final = Kind(
+    "connector-rewound",
+    _WARNING,
+    "the connectors {items} resume at the backup; what they have written to other systems since stays there",
+)
+POSTGRES_SOURCE: Final = Kind(
+    "postgres-source-rewound",
+    _WARNING,
+    "the PostgreSQL sources {items} stop if they had read further than the backup, and name the command that "
+    "copies their tables again",
+)
+SOURCE_AHEAD: Final = Kind(
+    "source-not-rewound",
+    _WARNING,
+    "the source connectors {items} keep their offsets, so they do not write again what a restored topic got "
+    "from them after the backup",
+)

@@ -1,0 +1,85 @@
+"""Checks that the groups and queues of a restore can be given their offsets, and gives them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from streamkeep.admin.admin import Admin
+from streamkeep.backup import findings
+from streamkeep.backup.reports import BackupError
+from streamkeep.client import Client
+from streamkeep.mirror.group_offsets import commit_groups
+from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownGroupError
+from streamkeep_common.findings import Finding, listed
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.groups_pb2 import GroupInfo
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
+
+
+async def check_groups(admin: Admin, point: RestorePoint) -> None:
+    """Raise BackupError if one of the groups is running, or its name is in use for something else."""
+    described = await admin.describe_groups([each.group for each in point.groups])
+    obstacles: dict[str, list[str]] = {}
+    for group in point.groups:
+        try:
+            why = await _obstacle(admin, group, described[group.group])
+        except StreamkeepError as error:
+            if error.retriable:
+                raise
+            why = error.message
+        if why:
+            obstacles.setdefault(why, []).append(group.group)
+    if obstacles:
+        reasons = "; ".join(f"{listed(names)} ({why})" for why, names in obstacles.items())
+        raise BackupError(
+            f"these groups cannot be given their offsets: {reasons}",
+            advice="Nothing was changed. Stop their consumers or delete them, and run this again.",
+        )
+
+
+async def _obstacle(admin: Admin, wanted: GroupPoint, found: GroupInfo | StreamkeepError) -> str:
+    name, is_queue = wanted.group, wanted.HasField("queue")
+    if isinstance(found, StreamkeepError) and not isinstance(found, UnknownGroupError):
+        raise found
+    if not isinstance(found, StreamkeepError):
+        if found.protocol_type == QUEUE_PROTOCOL_TYPE:
+            queue = await admin.describe_queue(name)
+            if not is_queue or queue.definition != wanted.queue:
+                return "another queue has that name"
+            return "workers are running" if queue.members else ""
+        if found.members:
+            return "consumers are running"
+        if is_queue and (await admin.list_group_offsets([name])).values_or_raise()[name]:
+            return "a consumer group has the name of that queue"
+    await admin.alter_group_offsets(name, {}, validate_only=True)  # checks the permission
+    return ""
+
+
+async def set_groups(client: Client, point: RestorePoint, topics: Sequence[TopicInfo]) -> list[Finding]:
+    """Give the groups their offsets in `topics`, which are being promoted, whatever they have committed."""
+    admin, plain = admin_of(client), [each for each in point.groups if not each.HasField("queue")]
+    current = (await admin.list_group_offsets([each.group for each in plain])).succeeded
+    for group in plain:  # A broker keeps a later offset that the group has committed in a mirror itself.
+        found = current.get(group.group, {})
+        wanted = {
+            TopicPartition(it.topic, at.partition): at.offset for it in group.topics for at in it.partitions
+        }
+        if later := [each for each in wanted if each in found and found[each].offset > wanted[each]]:
+            await admin.delete_group_offsets(group.group, later)
+    by_name = {each.name: each for each in topics}
+    copied = await commit_groups(client, [point], by_name, timeout_s=client.request_timeout_s)
+    for error in copied.failed.values():
+        if error.retriable or isinstance(error, StaleMirrorVersionError):
+            raise error
+    if failed := {*copied.active, *copied.failed}:
+        why = "; ".join(each.message for each in copied.failed.values()) or "they have members"
+        raise BackupError(
+            f"the offsets of {listed(failed)} cannot be restored: {why}",
+            advice="The topics still cannot be used. Stop or delete these groups, and run this again.",
+        )
+    return [
+        findings.QUEUE_INEXACT(group=each) for each in sorted({*copied.partial_queues, *copied.kept_queues})
+    ]

@@ -1,0 +1,74 @@
+"""Creates the mirrors into which a backup is restored, or makes them of topics that never had a record.
+
+Such a topic keeps its id where it can, so that a program that has created it, like the registry, runs on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings, create_mirror
+from streamkeep.admin.settings import overrides_in
+from streamkeep.backup.plans import taken_error
+from streamkeep.client import Client
+from streamkeep.mirror.operations.plans import change_to, partitions_in
+from streamkeep.mirror.operations.steps import admin_of, apply, offsets_of
+from streamkeep_common.errors import TopicExistsError
+from streamkeep_common.mirroring import LOCAL_SETTINGS
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_WRITABLE
+
+
+async def with_records(client: Client, topics: Collection[TopicInfo]) -> list[TopicInfo]:
+    """Return those of the topics that have, or have had, a record."""
+    ends = await offsets_of(client, partitions_in(topics), "latest") if topics else {}
+    used = {each.topic for each, end in ends.items() if end}
+    return [each for each in topics if each.name in used]
+
+
+async def check_topics(client: Client, wanted: Sequence[NewTopic], empty: Mapping[str, TopicInfo]) -> None:
+    """Raise the error with which the cluster would refuse one of these mirrors."""
+    admin = admin_of(client)
+    for error in (await admin.create_topics(wanted, validate_only=True)).outcomes.failed.values():
+        if not isinstance(error, TopicExistsError):  # the caller knows which exist
+            raise error
+    for new in (each for each in wanted if each.name in empty):
+        if len(empty[new.name].partitions) > new.partitions:
+            await admin.delete_topic(new.name, validate_only=True)
+
+
+async def create_topics(client: Client, wanted: Sequence[NewTopic], empty: Mapping[str, TopicInfo]) -> None:
+    """Make these mirrors. Raises BackupError, and changes nothing, if an `empty` topic has got a record."""
+    frozen = {each.name: each for each in await _freeze(client, list(empty.values()), wanted)}
+    for new in wanted:
+        old = frozen.get(new.name)
+        if old is not None and len(old.partitions) <= new.partitions:
+            await add_mirror_partitions(client, old.name, old.mirror.version, new.partitions)
+            change = MirrorChange(
+                topic_id=old.topic_id, expected_version=old.mirror.version, replaces_origin=True
+            )
+            change.MergeFrom(new.mirror)
+            await apply(client, [old], [change])
+            continue
+        if old is not None:
+            await admin_of(client).delete_topic(old.name)
+        await create_mirror(client, new)
+
+
+async def configure(client: Client, topic: TopicInfo, wanted: NewTopic) -> None:
+    """Give a mirror that was once an empty topic the settings of the backup."""
+    own = overrides_in(topic)
+    unset = own.keys() - wanted.settings.keys() - LOCAL_SETTINGS
+    if topic.mirror.demotion_epochs and (unset or not dict(wanted.settings).items() <= own.items()):
+        await alter_mirror_settings(client, topic.name, topic.mirror.version, wanted.settings, sorted(unset))
+
+
+async def _freeze(client: Client, topics: list[TopicInfo], wanted: Sequence[NewTopic]) -> list[TopicInfo]:
+    changes = [change_to(TOPIC_FROZEN, each) for each in topics]
+    for change in changes:
+        change.link = wanted[0].mirror.link
+    frozen = await apply(client, topics, changes)
+    if used := await with_records(client, frozen):
+        await apply(client, frozen, [change_to(TOPIC_WRITABLE, each) for each in frozen])
+        raise taken_error(used)
+    return frozen

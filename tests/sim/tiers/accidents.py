@@ -1,0 +1,282 @@
+"""Scripted stories in which the metadata, the disks or the bucket's objects are lost or set back.
+
+Each takes a running `TiersWorld`, and raises InvariantError if its promise is broken.
+"""
+
+import asyncio
+
+import pytest
+
+from streamkeep import AtTime
+from streamkeep.errors import InvalidRequestError
+from streamkeep_broker.tier.audit import AUDIT_S
+from streamkeep_common import methods
+from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
+from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, SAME, WHOLE
+from tests.sim.tiers.scenes import FIRST, T, elect, leader_address, offloaded
+from tests.sim.tiers.world import COMPACTED, DELAY_S
+from tests.sim.violation import require
+
+
+async def state(world):
+    (found,) = (await world.admin.describe_tier([T])).partitions
+    return found.state
+
+
+async def goes_on(world, start=0):
+    """Require that the partition has all its records, and is uploaded and swept like any other."""
+    await world.read_all(T, start=start)
+    await world.write(T, 10)
+    end = max(world.judge.ledgers[FIRST]) + 1
+    await world.until(lambda: world.pointer(T).end_offset == end, WHOLE, "it is uploaded")
+    await world.read_all(T, start=start)
+    await world.check_no_orphans()
+    status = await world.admin.describe_tier()
+    require(status.is_healthy, WHOLE, str(status))
+
+
+async def waits_until(world, choose):
+    """Require that a writer and a reader of the bucket's records wait, until `choose` is called."""
+    clients = [asyncio.ensure_future(each) for each in (world.write(T, 5), world.read(T, start=0))]
+    await asyncio.sleep(2 * DELAY_S)
+    require(not any(each.done() for each in clients), HANDS_OFF, f"a client has not waited: {clients}")
+    require(not (await world.admin.describe_tier()).is_healthy, HANDS_OFF, "the status is green")
+    await choose()
+    await asyncio.gather(*clients)
+
+
+async def a_recovered_cluster_waits_and_then_adopts_the_newest_manifest(world):
+    await offloaded(world)
+    copy = world.copy(disks=False)
+    await world.write(T, 100)
+    await world.offload(T)
+    await world.recover(copy)
+    with pytest.raises(InvalidRequestError, match="tier adopt"):
+        await world.admin.enable_tier(world.bucket.url)
+    await waits_until(world, world.adopt)
+    require(world.pointer(T).end_offset >= 200, KEPT, "the pointer lacks offsets that have left the disks")
+    await goes_on(world)
+
+
+async def restored_disks_lose_no_acknowledged_record_when_the_bucket_is_adopted(world):
+    await offloaded(world)
+    copy = world.copy(disks=True)
+    await world.write(T, 100)
+    await world.offload(T)
+    await world.recover(copy)
+    writing = asyncio.ensure_future(world.write(T, 5))
+    await asyncio.sleep(5)
+    await world.adopt()
+    await writing
+    require(len(world.judge.ledgers[FIRST]) == 205, KEPT, "offsets were given away again")
+    await goes_on(world)
+
+
+async def restored_disks_that_ignore_the_bucket_undo_a_deletion_and_leave_its_folder_alone(world):
+    await offloaded(world)
+    await world.create("local", local_retention_bytes="-1")
+    await world.create("doomed")
+    for topic in ("local", "doomed"):
+        await world.write(topic, 20)
+    await world.offload("doomed")
+    copy = world.copy(disks=True)
+    await world.admin.delete_records({("local", 0): 20})
+    await world.write(T, 20)
+    await world.offload(T)
+    await world.recover(copy)
+    world.judge.ledgers.update(copy[1])
+    await world.read_all("local")
+    await world.admin.delete_topic("doomed")
+    await waits_until(world, world.ignore)
+    await world.until(lambda: not world.image.deleted_folders, "the deleted topic is forgotten")
+    for key in [each for each in world.bucket.objects if each.startswith(world.judge.foreign)]:
+        del world.bucket.objects[key]
+    await world.read_all("local")
+    await goes_on(world)
+
+
+async def an_old_copy_finds_its_objects_although_its_manifest_was_swept(world):
+    await offloaded(world)
+    copy, manifest = world.copy(disks=True), world.pointer(T).manifest
+    while world.keys(manifest):
+        await world.write(T, 100)
+        await asyncio.sleep(DELAY_S)
+    await world.recover(copy)
+    world.judge.ledgers.update(copy[1])
+    world.judge.expects_damage = True
+    await world.ignore()
+    await world.until(lambda: world.pointer(T).folder, KEPT, "it moves to the new folder")
+    world.judge.expects_damage = False
+    await goes_on(world)
+
+
+async def newer_disks_keep_what_they_released_when_the_bucket_is_ignored(world):
+    await offloaded(world)
+    copy = world.copy(disks=False)
+    await world.write(T, 100)
+    await world.offload(T)
+    await world.recover(copy)
+    await world.ignore()
+    await goes_on(world)
+
+
+async def a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs(world):
+    await offloaded(world)
+    await world.admin.create_queue("q", T)
+    await world.create("table", **COMPACTED)
+    await world.write("table", 5, key=b"k")
+    await world.until(lambda: world.pointer("table").end_offset == 5, "an upload")
+    await asyncio.sleep(1)
+    await world.recover()
+    await asyncio.sleep(5)
+    earliest = (await world.admin.list_offsets({FIRST: "earliest"}))[FIRST].offset
+    require(earliest == 0, KEPT, f"the records below {earliest} count as deleted")
+
+    async def enable():
+        queue = await world.admin.describe_queue("q")
+        require(not queue.expired, KEPT, f"jobs are lost: {queue}")
+        world.judge.is_held = False
+        await world.admin.enable_tier(world.bucket.url)
+
+    await waits_until(world, enable)
+    await asyncio.sleep(5)
+    require((await world.admin.describe_queue("q")).backlog == 105, KEPT, "the queue has lost jobs")
+    assert world.image.tier_store.delete_delay_ms == DELAY_S * 1000
+    for topic in (T, "table"):
+        await world.admin.alter_topic_settings(topic, set={"tier_upload_ms": "1s"})
+    await goes_on(world)
+
+
+async def a_log_remembers_its_tier_when_the_recovered_metadata_does_not(world):
+    await world.create(T, tier="off")
+    copy = world.copy(disks=False)
+    await world.admin.alter_topic_settings(T, set={"tier": "on"})
+    await world.write(T, 100)
+    await world.offload(T)
+    await world.recover(copy)
+    await waits_until(world, world.adopt)
+    await world.read_all(T)
+
+
+async def a_topic_that_is_created_after_a_recovery_needs_no_bucket(world):
+    await world.recover(world.copy(disks=False))
+    await world.adopt()
+    world.bucket.is_down = True
+    await world.create(T)
+    async with asyncio.timeout(5):
+        await world.write(T, 5)
+
+
+async def a_lost_object_is_noticed_and_its_records_stay_on_disk_until_it_is_uploaded_again(world):
+    await offloaded(world)
+    await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "-1"})
+    await world.write(T, 100)
+    await world.until(lambda: world.pointer(T).end_offset == 200, "an upload")
+    world.lose(list(world.entries(T))[-2])
+    await asyncio.sleep(2 * AUDIT_S)
+    require(await state(world) == "unreadable", WHOLE, "nobody has noticed")
+    await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "0"})
+    await asyncio.sleep(5)
+    require(not await world.repair({}), LISTED, "records on disk were given up")
+    await world.offload(T)
+    await goes_on(world)
+
+
+async def a_repair_keeps_the_objects_around_those_that_are_gone(world):
+    await world.create(T)
+    async with world.producer(transactional_id="a") as producer:
+        for commits in (False, True) * 6:
+            transaction = await producer.begin_transaction()
+            await world.send(transaction, T, 14, is_visible=commits)
+            await (transaction.commit() if commits else transaction.abort())
+    await world.offload(T)
+    entries, lost = list(world.entries(T).items()), set()
+    for key, entry in (entries[0], entries[3]):
+        world.lose(key)
+        lost.update(range(entry.base_offset, entry.end_offset))
+    world.bucket.flip_bit(entries[5][0], 110)
+    lost.update(range(entries[5][1].base_offset, entries[5][1].end_offset))
+    before = world.pointer(T)
+    assert {each.code for each in (await world.admin.repair_tier()).details} == {"not-repaired"}
+    require(world.pointer(T).manifest == before.manifest, LISTED, "records were given up without a plan")
+    require(await world.repair({FIRST: lost}, deep=True) == {FIRST: lost}, LISTED, "not all are listed")
+    await goes_on(world, start=entries[0][1].end_offset)
+
+
+async def a_lost_manifest_or_marker_loses_no_record(world):
+    await offloaded(world)
+    for ending in (".marker", ".manifest"):
+        for key in world.keys(ending):
+            world.lose(key)
+        await elect(world, world.leader(T) % 3 + 1)
+        require(not await world.repair({}), LISTED, "intact objects were given up")
+    await goes_on(world)
+
+
+async def a_lost_bucket_is_replaced_with_what_the_disks_have(world):
+    await offloaded(world)
+    await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "-1"})
+    await world.write(T, 100)
+    await world.until(lambda: world.pointer(T).end_offset == 200, "an upload")
+    for key in list(world.bucket.objects):
+        world.lose(key)
+    (gone,) = (await world.admin.enable_tier(world.bucket.url, lost=True)).details
+    require(gone.offsets == range(100), LISTED, str(gone))
+    await world.until(lambda: world.pointer(T).folder, WHOLE, "it starts over")
+    world.judge.expects_damage = False
+    await goes_on(world, start=100)
+
+
+async def nothing_is_uploaded_into_an_empty_mount_point(world):
+    await offloaded(world)
+    mounted = dict(world.bucket.objects)
+    world.judge.expects_damage = True
+    world.bucket.objects.clear()
+    await world.write(T, 100)
+    await asyncio.sleep(6)
+    require(not world.bucket.objects, WHOLE, "objects went where the marker is not")
+    world.bucket.objects.update(mounted)
+    world.judge.expects_damage = False
+    await goes_on(world)
+
+
+async def recent_records_are_found_by_epoch_and_time_without_the_bucket(world):
+    await offloaded(world)
+    epoch = world.pointer(T).last_epoch
+    await asyncio.sleep(10)
+    world.bucket.is_down = True
+    await elect(world, world.leader(T) % 3 + 1)
+    await world.write(T, 1)
+    asked = {"topic_id": world.image.topic(T).topic_id, "position": EPOCH_END, "epoch": epoch}
+    (found,) = (
+        await world.call(methods.LIST_OFFSETS, ListOffsetsRequest(partitions=[asked]), leader_address(world))
+    ).offsets
+    require((found.offset, found.leader_epoch) == (100, epoch), SAME, str(found))
+    recently = AtTime(world.judge.ledgers[FIRST][100].timestamp_ms)
+    assert (await world.admin.list_offsets({FIRST: recently}))[FIRST].offset == 100
+
+
+async def a_timestamp_in_the_future_keeps_no_segment_on_disk(world):
+    await world.create(T, local_retention_bytes="-1", local_retention_ms="1s", timestamp_after_max_ms="-1")
+    async with world.producer() as producer:
+        await (await producer.send(T, b"later", timestamp_ms=world.client.clock.now_ms() + 10**9))
+    await world.until(lambda: world.pointer(T).released_offset == 1, "it leaves the disks", within_s=20)
+
+
+ACCIDENTS = (
+    a_recovered_cluster_waits_and_then_adopts_the_newest_manifest,
+    restored_disks_lose_no_acknowledged_record_when_the_bucket_is_adopted,
+    restored_disks_that_ignore_the_bucket_undo_a_deletion_and_leave_its_folder_alone,
+    an_old_copy_finds_its_objects_although_its_manifest_was_swept,
+    newer_disks_keep_what_they_released_when_the_bucket_is_ignored,
+    a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,
+    a_log_remembers_its_tier_when_the_recovered_metadata_does_not,
+    a_topic_that_is_created_after_a_recovery_needs_no_bucket,
+    a_lost_object_is_noticed_and_its_records_stay_on_disk_until_it_is_uploaded_again,
+    a_repair_keeps_the_objects_around_those_that_are_gone,
+    a_lost_manifest_or_marker_loses_no_record,
+    a_lost_bucket_is_replaced_with_what_the_disks_have,
+    nothing_is_uploaded_into_an_empty_mount_point,
+    recent_records_are_found_by_epoch_and_time_without_the_bucket,
+    a_timestamp_in_the_future_keeps_no_segment_on_disk,
+)
