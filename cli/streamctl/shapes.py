@@ -364,14 +364,17 @@ _BACKUP: Shape = {
     **dict.fromkeys(("name", "cluster_id", "problem"), "text"),
     **dict.fromkeys(("time_ms", "size_bytes"), "number"),
     "expires_ms": "number?",
+    "is_partial": "flag",
     **{key: ["text"] for key in ("topics", "groups", "warnings")},
 }
 _BACKUP_SHAPES: Mapping[str, Shape] = {
     "backup create": _BACKUP,
     "backup list": [_BACKUP],
-    "backup verify": {"backup": _BACKUP, "objects": "number", "problems": ["text"]},
-    "backup copy": {"backup": _BACKUP, "objects": "number", "problems": ["text"]},
+    "backup verify": {"backup": _BACKUP, "objects": "number", "problems": ["text"], "details": [_FINDING]},
+    "backup copy": {"backup": _BACKUP, "objects": "number", "problems": ["text"], "details": [_FINDING]},
+    "backup apply-retention": [{"topic": "text", "retention_ms": "number", "retention_bytes": "number"}],
     "backup restore": {
+        "details": [_FINDING],
         "backup": _BACKUP,
         "dry_run": "flag",
         **dict.fromkeys(("acls", "quotas"), "number"),
@@ -433,12 +436,16 @@ SHAPES: Mapping[str, Shape] = {
             }
         ],
     },
-    "tier enable": {"url": "text"},
+    "tier enable": {"url": "text", "topics": ["text"], "details": [_FINDING]},
+    "tier adopt": {"url": "text", "folder": "text"},
+    "tier ignore": {"url": "text", "folder": "text"},
+    "tier repair": {"dry_run": "flag", "details": [_FINDING]},
     "tier status": {
         "enabled": "flag",
         "healthy": "flag",
         "url": "text?",
         "cluster_id": "text",
+        "folder": "text?",
         "delete_delay_ms": "number?",
         "last_backup_ms": "number?",
         "brokers": [{"id": "number", "problem": "text?"}],
