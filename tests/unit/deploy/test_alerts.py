@@ -18,6 +18,7 @@ ALERTS = ROOT / "deploy" / "monitoring" / "alerts.yaml"
 RUNBOOK = ROOT / "deploy" / "RUNBOOK.md"
 LABELS = 'namespace="n", instance="i"'
 GROUP = f'{LABELS}, group="g"'
+DISK = f'{LABELS}, path="/d"'
 QUEUE = f'{LABELS}, queue="q"'
 CONNECTOR = f'{LABELS}, connector="c"'
 EXPIRY = f'streamkeep_tls_certificate_expiry_timestamp_seconds{{{LABELS}, listener="default", kind="ca"}}'
@@ -38,6 +39,12 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepBrokerOverloaded": {f"streamkeep_overloaded{{{LABELS}}}": "1"},
     "StreamkeepEventLoopLate": {f"streamkeep_event_loop_lag_seconds_sum{{{LABELS}}}": "half of the time"},
     "StreamkeepDiskFull": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="read_only"}}': "1"},
+    "StreamkeepDiskFillingUp": {f"streamkeep_log_dir_free_bytes{{{DISK}}}": "falling"},
+    "StreamkeepDiskAlmostFull": {
+        f"streamkeep_log_dir_free_bytes{{{DISK}}}": "390",
+        f"streamkeep_log_dir_min_free_bytes{{{DISK}}}": "300",
+        f"streamkeep_log_dir_total_bytes{{{DISK}}}": "1000",
+    },
     "StreamkeepDamagedLogs": {f"streamkeep_damaged_logs{{{LABELS}}}": "1"},
     "StreamkeepOrphanedLogs": {f"streamkeep_orphaned_logs{{{LABELS}}}": "1"},
     "StreamkeepDiskFailed": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="offline"}}': "1"},
@@ -80,6 +87,7 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepQueueAtLimit": {f"streamkeep_queue_at_limit{{{QUEUE}}}": "1"},
     "StreamkeepQueueJobStuck": {f"streamkeep_queue_oldest_lease_seconds{{{QUEUE}}}": "4000"},
     "StreamkeepMirrorLagging": {f'streamkeep_mirror_lag_seconds{{{LABELS}, link="l"}}': "45"},
+    "StreamkeepMirrorLinkFailing": {f'streamkeep_mirror_link_errors{{{LABELS}, link="l"}}': "flapping"},
     "StreamkeepMirrorMoveUnfinished": {
         f'streamkeep_mirror_link_topics{{{LABELS}, link="l", state="source-frozen"}}': "1"
     },
@@ -108,6 +116,7 @@ BAD: dict[str, dict[str, str]] = {
 }
 PATTERNS = {
     "rising": f"0+9x{MINUTES}",
+    "falling": f"400-3x{MINUTES}",
     "half of the time": f"0+30x{MINUTES}",
     "large and rising": f"20000+9x{MINUTES}",
     "flapping": "1 0 " * (MINUTES // 2) + "1",
@@ -245,3 +254,14 @@ def test_a_healthy_cluster_fires_nothing(tmp_path):
         EXPIRY: f"{30 * DAY_S}x{MINUTES}",
     }
     check(tmp_path, [only_firing(cluster() | harmless)])
+
+
+def test_a_disk_alerts_before_it_is_full_but_not_while_it_has_room(tmp_path):
+    def disk(free):
+        sizes = {"free": free, "min_free": f"50x{MINUTES}", "total": f"1000x{MINUTES}"}
+        return cluster() | {
+            f"streamkeep_log_dir_{kind}_bytes{{{DISK}}}": each for kind, each in sizes.items()
+        }
+
+    quiet = [only_firing(disk(f"{each}x{MINUTES}")) for each in ("300", "900-3")]
+    check(tmp_path, [*quiet, only_firing(disk(f"400-1x{MINUTES}"), "DiskFillingUp")])

@@ -104,6 +104,20 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "The event loop of {{ $labels.instance }} is late for over a quarter of the time"}
+  # Free space falls between two deletions of segments, so a disk with plenty of it is not judged by its trend.
+  - alert: StreamkeepDiskFillingUp
+    expr: >-
+      predict_linear(streamkeep_log_dir_free_bytes[1h], 6 * 3600)
+      < (streamkeep_log_dir_min_free_bytes or 0 * streamkeep_log_dir_free_bytes)
+      unless streamkeep_log_dir_free_bytes > 0.5 * streamkeep_log_dir_total_bytes
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.path }} of {{ $labels.instance }} will be full within six hours"}
+  - alert: StreamkeepDiskAlmostFull
+    expr: streamkeep_log_dir_free_bytes - streamkeep_log_dir_min_free_bytes < 0.1 * streamkeep_log_dir_total_bytes
+    for: 2m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.path }} of {{ $labels.instance }} has room for only {{ $value | humanize1024 }}B more"}
   - alert: StreamkeepDiskFull
     expr: streamkeep_log_dir_state{state="read_only"} == 1
     labels: {severity: critical}
@@ -209,6 +223,12 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations: {summary: "a failover of link {{ $labels.link }} would lose the last {{ $value | humanizeDuration }}"}
+  # A failing task is retried, so the rule looks at two minutes at a time.
+  - alert: StreamkeepMirrorLinkFailing
+    expr: max by (namespace, link) (max_over_time(streamkeep_mirror_link_errors[2m])) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "link {{ $labels.link }} has tasks that keep failing"}
   - alert: StreamkeepMirrorMoveUnfinished
     expr: max by (namespace, link) (streamkeep_mirror_link_topics{state=~"source-frozen|promoting"}) > 0
     for: 1m
