@@ -143,8 +143,12 @@ class Coordinator:
             on_activate=self._metrics.activations.inc,
             on_elected=lambda kind: self._metrics.elections.labels(kind.value).inc(),
         )
+        listeners = self._listener = Listeners(self._registry)
         services = self._services(images, controller, quorum, active_tasks)
-        await self._listen(services, images, quorum)
+        services.append(
+            settings_service(COORDINATOR_SETTINGS, settings, self._origins, listeners.tls_problems)
+        )
+        await self._listen(listeners, services, images, quorum)
         self._export_metrics(images, quorum, active_tasks)
         quorum.start(machine, controller.execute, self._initial_members(found))
         if settings.names_servers:
@@ -157,10 +161,11 @@ class Coordinator:
             quorum.driver, quorum.membership_manager, role=lambda: quorum.driver.node.role.value
         )
 
-    async def _listen(self, services: Sequence[Service], images: Images, quorum: QuorumShell) -> None:
+    async def _listen(
+        self, listeners: Listeners, services: Sequence[Service], images: Images, quorum: QuorumShell
+    ) -> None:
         self._access.start()
         services = self._access.guard(services, COORDINATOR_RULES)
-        listeners = self._listener = Listeners(self._registry)
         await listeners.start(
             self._network, self._settings.all_listeners, services, lambda: images.committed, self._access
         )
@@ -285,7 +290,6 @@ class Coordinator:
             sessions.service(),
             quorum.service(),
             QuorumService(quorum.membership_manager, quorum.driver).service(),
-            settings_service(COORDINATOR_SETTINGS, settings, self._origins),
             readiness(lambda: self.is_ready),
         ]
 

@@ -97,6 +97,7 @@ async def test_an_unusable_certificate_does_not_replace_a_servers_working_one(wo
         reissue(world, "broker", **options)
         await assert_connects(world, alice)
         assert reason in caplog.text
+        assert reason in world.listeners.tls_problems()["tls_certificate_file"]
         assert (sample(world, "tls_files_rejected"), days_left(world, "certificate")) == (1, 3_650)
     for key in (ec.generate_private_key(ec.SECP384R1()), rsa.generate_private_key(65537, 2048)):
         reissue(world, "broker", key=key)

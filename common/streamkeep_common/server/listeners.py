@@ -35,6 +35,7 @@ class Listeners:
         self.further: tuple[ListenerAddress, ...] = ()
         """The names and advertised addresses of all listeners except the default one."""
         self._listeners: list[Listener] = []
+        self._tls_files: dict[str, TlsContexts] = {}
 
     @property
     def address(self) -> str:
@@ -43,7 +44,15 @@ class Listeners:
     @cached_property
     def security_metrics(self) -> SecurityMetrics:
         """The security metrics, which only servers with a secured listener export."""
-        return SecurityMetrics(self._metrics)
+        return SecurityMetrics(self._metrics, self._tls_files)
+
+    def tls_problems(self) -> dict[str, str]:
+        """Return why the TLS files on disk are unusable, by the setting that names their certificate."""
+        return {
+            f"{'' if name == DEFAULT_LISTENER else f'listeners.{name}.'}tls_certificate_file": reason
+            for name, contexts in self._tls_files.items()
+            if (reason := contexts.rejection())
+        }
 
     async def start(
         self,
@@ -128,9 +137,13 @@ async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
 
 
 class SecurityMetrics:
-    """The security metrics of one server. No label value comes from a client, so the series are bounded."""
+    """The security metrics of one server. No label value comes from a client, so the series are bounded.
 
-    def __init__(self, metrics: Metrics) -> None:
+    `watched` collects the TLS files of each listener.
+    """
+
+    def __init__(self, metrics: Metrics, watched: dict[str, TlsContexts]) -> None:
+        self._watched = watched
         self._metrics = metrics
         self._failures = metrics.counter(
             "authentication_failures",
@@ -159,6 +172,7 @@ class SecurityMetrics:
 
         Each scrape checks for new files, so the values are current on an idle server too.
         """
+        self._watched[listener] = contexts
 
         def refresh() -> None:
             loaded = contexts.current()

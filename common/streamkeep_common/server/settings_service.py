@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from streamkeep_common.methods import DESCRIBE_PROCESS_SETTINGS, SETTINGS_SERVICE
@@ -30,11 +30,15 @@ class NumberedSettings(Protocol):
 
 
 def settings_service(
-    table: SettingsTable, settings: NumberedSettings, origins: Mapping[str, Origin]
+    table: SettingsTable,
+    settings: NumberedSettings,
+    origins: Mapping[str, Origin],
+    problems: Callable[[], Mapping[str, str]] = dict,
 ) -> Service:
     """Return the service that reports this process's settings and the source of each.
 
-    `settings` holds the parsed values of `table`. They are read at startup, so the response never changes.
+    `settings` holds the parsed values of `table`. They are read at startup, but the files that they name may
+    change. `problems` returns why one of those cannot be used now, by the name of its setting.
     """
     answer = DescribeProcessSettingsResponse(
         role=table.scope,
@@ -54,7 +58,12 @@ def settings_service(
     async def describe(
         _request: DescribeProcessSettingsRequest, _info: CallInfo
     ) -> DescribeProcessSettingsResponse:
-        return answer
+        found = problems()
+        current = DescribeProcessSettingsResponse()
+        current.CopyFrom(answer)
+        for each in current.settings:
+            each.problem = found.get(each.name, "")
+        return current
 
     return Service(SETTINGS_SERVICE, {DESCRIBE_PROCESS_SETTINGS: describe}, {})
 

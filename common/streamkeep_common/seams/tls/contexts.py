@@ -80,6 +80,7 @@ class TlsContexts:
         self._stamps = self._current_stamps()
         self._rejected_stamps: list[object] | None = None
         self._retry_s = -math.inf
+        self._reason = ""
         self._loaded = self._load()
         self._warn_of_faults()
 
@@ -87,6 +88,11 @@ class TlsContexts:
     def has_rejected_files(self) -> bool:
         """Whether the TLS files on disk were unusable when `current` last checked them."""
         return self._rejected_stamps is not None
+
+    def rejection(self) -> str:
+        """Check the TLS files on disk, and return why they are unusable, or "" if they are in use."""
+        self.current()
+        return self._reason if self.has_rejected_files else ""
 
     def current(self) -> LoadedTls:
         """Reload the TLS files if they have changed, and return the last usable version.
@@ -108,6 +114,7 @@ class TlsContexts:
         except OSError as error:
             if stamps != self._rejected_stamps:
                 _logger.warning("the previous TLS files stay in use: %s", error.strerror)
+            self._reason = error.strerror or str(error)
             self._rejected_stamps, self._retry_s = stamps, self.clock.monotonic() + RETRY_S
         else:
             self._loaded, self._stamps, self._rejected_stamps = loaded, stamps, None
