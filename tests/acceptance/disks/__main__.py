@@ -74,13 +74,13 @@ class Machine:
         if not self._volume.takes_writes():
             await self._remount()
         await self._broker.start()
-        if damaged := await self.damaged_topics():
-            return damaged
-        await self.until_writers_get_on()
+        was_damaged = bool(await self.damaged_topics())  # ext4 cannot read the failed blocks until a remount
+        if not was_damaged:
+            await self.until_writers_get_on()
         await self._broker.stop()
         await self._remount()  # what was acknowledged from the page cache alone is gone now
         await self._broker.start()
-        return None
+        return was_damaged and await self.damaged_topics()
 
     async def _remount(self):
         await self._volume.unmount()
