@@ -16,7 +16,6 @@ from typing import Any
 
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamkeep_common.platforms import flush_directory, flush_file, locked_directory
-from streamkeep_common.text_files import text_of
 from streamkeep_local.xdg import base_directory
 
 SECURITY_OPTIONS = {
@@ -88,18 +87,18 @@ def config_path() -> Path:
 
 def read_contexts(path: Path) -> Contexts:
     """Read the contexts; a missing file has none. Raises CommandError if the file is invalid."""
-    import tomllib
+    from streamkeep_common.settings.toml_file import TomlError, read_toml
 
-    text = ""
     try:
-        text = text_of(path.read_bytes())
-        return _decoded(tomllib.loads(text))
+        return _decoded(read_toml(path))
     except (FileNotFoundError, NotADirectoryError):
         return Contexts()
     except OSError as error:
         raise CommandError(f"{path} cannot be read: {error.strerror}") from error
-    except (ValueError, RecursionError) as error:
-        raise _broken(path, _duplicate_name(text) or str(error)) from error
+    except TomlError as error:
+        raise _broken(path, _duplicate_name(error.text) or str(error)) from error
+    except ValueError as error:
+        raise _broken(path, str(error)) from error
 
 
 @contextmanager

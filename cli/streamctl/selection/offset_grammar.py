@@ -21,11 +21,10 @@ from datetime import UTC, datetime, timedelta
 from enum import Enum
 
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
+from streamkeep_common.settings.durations import parse_duration_ms
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
-_UNIT_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _YEAR_MS = 31_556_952_000
-_DURATION = re.compile(r"(\d{1,18})(ms|[smhdw])")
 _CLOCK_BEFORE = re.compile(r"[T ]\d\d(:\d\d)?$|[T ][\d:.]+[+-]\d\d$")
 _CLOCK_AFTER = re.compile(r"\d\d(?!\d)")
 _TIME_OF_DAY = re.compile(r"@?\d{1,2}:\d\d(:\d\d(\.\d+)?)?\s*([Zz]|[AaPp][Mm]|[+-]\d\d(:?\d\d)?)?")
@@ -148,7 +147,9 @@ def _position(text: str, now_ms: int) -> Position:
     if text.startswith("@"):
         return Position(Kind.TIME, _time_ms(text[1:], now_ms))
     if _PLAIN_TIME.fullmatch(text):
-        return Position(Kind.TIME, _time_ms(f"-{text}" if _is_duration(text) else text, now_ms))
+        return Position(
+            Kind.TIME, _time_ms(f"-{text}" if parse_duration_ms(text) is not None else text, now_ms)
+        )
     if re.fullmatch(r"-?\d{1,19}", text) and abs(int(text)) <= MAX_OFFSET:
         return Position(Kind.LAST, -int(text)) if text.startswith("-") else Position(Kind.OFFSET, int(text))
     if re.fullmatch(r"-?[1-9]\d+", text):
@@ -181,17 +182,14 @@ def _parse_time_ms(text: str, now_ms: int) -> int:
     return (moment - _EPOCH) // timedelta(milliseconds=1)
 
 
-def _is_duration(text: str) -> bool:
-    return bool(text) and not _DURATION.sub("", text)
-
-
 def duration_ms(text: str) -> int:
     """Parse a duration such as `90s`, `1h30m`, `250ms` or `2d` into ms. Raises OffsetSyntaxError."""
-    if not _is_duration(text):
+    length_ms = parse_duration_ms(text)
+    if length_ms is None:
         raise OffsetSyntaxError(
             f"'{text}' is not a duration: use a number with ms, s, m, h, d or w, as in 1h30m"
         )
-    return sum(int(number) * _UNIT_MS[unit] for number, unit in _DURATION.findall(text))
+    return length_ms
 
 
 def needs_time(position: Position | None) -> bool:

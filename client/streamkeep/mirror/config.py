@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import os
 import re
-import tomllib
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -18,10 +17,10 @@ from typing import Any, Final
 from streamkeep.client import Client, parse_bootstrap
 from streamkeep.references import resolve_references
 from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
-from streamkeep_common.limits import MAX_GROUP_NAME, MIB
+from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.records import Codec
-from streamkeep_common.text_files import text_of
+from streamkeep_common.settings.toml_file import read_toml
 from streamkeep_common.topics import SCHEMAS_TOPIC
 
 STATE_PREFIX: Final = "__mirror."
@@ -146,14 +145,10 @@ class LinkConfig:
         Without `find_context`, the file must give addresses rather than the names of streamctl contexts.
         """
         try:
-            with Path(path).open("rb") as file:
-                content = file.read(MIB + 1)
-            if len(content) > MIB:
-                raise LinkFileError("a link file must not be larger than 1 MiB")
-            return _config_of(tomllib.loads(text_of(content)), find_context)
+            return _config_of(read_toml(Path(path)), find_context)
         except OSError as error:
             raise LinkFileError(f"cannot read {path}: {error.strerror or error}") from None
-        except (ValueError, RecursionError) as error:
+        except ValueError as error:
             raise LinkFileError(f"{path}: {error}") from None
 
     def reversed(self) -> LinkConfig:

@@ -8,10 +8,10 @@ from typing import TypeAlias
 
 from streamkeep.user_values import whole_number
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
-from streamkeep_common.settings.types import duration
+from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 
 Duration: TypeAlias = str | timedelta
-"""A timedelta, or a whole number with one of the units ms, s, m, h and d: "500ms", "30m", "7d"."""
+"""A timedelta, or whole numbers with the units ms, s, m, h, d and w: "500ms", "1h30m", "7d"."""
 
 Instant: TypeAlias = int | str | datetime
 """Milliseconds since 1970, a datetime, or ISO 8601 text. A time without a zone is UTC."""
@@ -22,7 +22,8 @@ NO_TIME = -(2**62)
 END_OF_TIME = 2**62
 """A time that is later than every record, window and timer."""
 
-_DURATION = duration(0, MAX_TIMESTAMP_MS)
+_NAME_UNITS = ("d", "h", "m", "s", "ms")
+"""Without weeks: stored state is found by step names, and those say 7d."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -32,13 +33,11 @@ def duration_ms(given: Duration, what: str, *, minimum: int = 0) -> int:
     """Convert a duration to milliseconds. Raises ValueError, naming the argument `what`, if it is invalid or
     below `minimum`."""
     text = f"{given // _MILLISECOND}ms" if isinstance(given, timedelta) else str(given)
-    message = f"{what} must be a duration of at least {minimum}ms, such as '30s' or '2h', not {given!r}"
-    try:
-        length_ms = _DURATION.parse(text)
-    except ValueError:
-        raise ValueError(message) from None
-    if length_ms < minimum or text.isdecimal():
-        raise ValueError(message)
+    length_ms = parse_duration_ms(text)
+    if length_ms is None or not minimum <= length_ms <= MAX_TIMESTAMP_MS:
+        raise ValueError(
+            f"{what} must be a duration of at least {minimum}ms, such as '30s' or '2h', not {given!r}"
+        )
     return length_ms
 
 
@@ -46,9 +45,8 @@ def duration_text(length_ms: int) -> str:
     """Format a duration in the largest unit that divides it, such as "1h" for 3,600,000 ms. Step names use
     this form, so they do not depend on whether the user wrote "60m" or "1h".
     """
-    whole = ((unit, size) for unit, size in reversed(_DURATION.units) if length_ms % size == 0)
-    unit, size = next(whole) if length_ms else ("s", 1)
-    return f"{length_ms // size}{unit}"
+    unit = next(each for each in _NAME_UNITS if length_ms % UNITS_MS[each] == 0) if length_ms else "s"
+    return f"{length_ms // UNITS_MS[unit]}{unit}"
 
 
 def instant_ms(given: object) -> int:

@@ -16,7 +16,7 @@ from streamkeep_common.errors import InvalidSettingError, StreamkeepError
 from streamkeep_common.limits import MAX_SETTING_TEXT
 from streamkeep_common.settings.describe import Origin
 from streamkeep_common.settings.table import SettingsTable, environment_prefix
-from streamkeep_common.text_files import text_of
+from streamkeep_common.settings.toml_file import TomlError, read_toml
 from streamkeep_proto.v1.settings_pb2 import FROM_ENVIRONMENT, FROM_FILE, FROM_FLAG
 
 SERVERS = ("broker", "coordinator")
@@ -110,13 +110,11 @@ def _is_service_link(name: str, value: str) -> bool:
 
 
 def _contents(file: Path) -> dict[str, Any]:
-    import tomllib  # Imported lazily, to save memory when there is no settings file.
-
     try:
-        return tomllib.loads(text_of(file.read_bytes()))
+        return read_toml(file)
     except OSError as error:
         raise InvalidSettingError(f"{file}: the settings file cannot be read: {error.strerror}") from None
-    except (ValueError, RecursionError) as error:  # also raised for oversized or deeply nested values
+    except TomlError as error:
         raise InvalidSettingError(f"{file}: the settings file is not valid TOML: {error}") from None
 
 

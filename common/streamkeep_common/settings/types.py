@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from streamkeep_common.limits import GIB, KIB, MIB
+from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 
-_DURATIONS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _SIZES_BYTES = {"B": 1, "KiB": KIB, "MiB": MIB, "GiB": GIB, "TiB": 1024 * GIB}
 _QUANTITY = re.compile(r"(-?[0-9]{1,19})\s*([A-Za-z]*)")
 _RATIO = re.compile(r"[0-9]{0,2}\.?[0-9]{1,6}")
@@ -58,24 +58,35 @@ class Integer:
         return f"{self.noun}, {self.minimum} to {self.maximum}{special}"
 
     def parse(self, text: str) -> int:
-        match = _QUANTITY.fullmatch(text)
-        units = dict(self.units)
-        if match is None or (match[2] and match[2] not in units):
-            raise ValueError(f"expected a {self.description}")
-        value = int(match[1]) * units.get(match[2], 1)
-        if not self.minimum <= value <= self.maximum and value not in dict(self.special):
+        value = self._number(text)
+        if value is None or not (self.minimum <= value <= self.maximum or value in dict(self.special)):
             raise ValueError(f"expected a {self.description}")
         return value
 
     def format(self, value: int) -> str:
         return str(value)
 
+    def _number(self, text: str) -> int | None:
+        match = _QUANTITY.fullmatch(text)
+        units = dict(self.units)
+        if match is None or (match[2] and match[2] not in units):
+            return None
+        return int(match[1]) * units.get(match[2], 1)
+
+
+class _Duration(Integer):
+    """An `Integer` that also takes sums such as 1h30m."""
+
+    __slots__ = ()
+
+    def _number(self, text: str) -> int | None:
+        length_ms = parse_duration_ms(text)
+        return Integer._number(self, text) if length_ms is None else length_ms
+
 
 def duration(minimum: int, maximum: int, *, special: Sequence[tuple[int, str]] = ()) -> Integer:
-    """Return a type for milliseconds, with an optional unit: ms, s, m, h or d."""
-    return Integer(
-        minimum, maximum, tuple(special), tuple(_DURATIONS_MS.items()), "duration in ms (or 30s, 7d)"
-    )
+    """Return a type for milliseconds, given as a number or as a duration with units."""
+    return _Duration(minimum, maximum, tuple(special), tuple(UNITS_MS.items()), "duration in ms (or 30s, 7d)")
 
 
 def size(minimum: int, maximum: int, *, special: Sequence[tuple[int, str]] = ()) -> Integer:

@@ -35,7 +35,6 @@ from streamkeep_proto.v1.groups_pb2 import (
 )
 
 JOIN_EPOCH = 0
-LEAVE_EPOCH = -1
 STATIC_LEAVE_EPOCH = -2
 """The epoch with which a static member leaves temporarily and keeps its partitions."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -17,7 +16,7 @@ from streamkeep_common.authorization.terms import (
     WILDCARD,
 )
 from streamkeep_common.image.access import Acl
-from streamkeep_common.limits import MIB
+from streamkeep_common.settings.toml_file import read_toml
 from streamkeep_common.topics import SCHEMAS_TOPIC
 
 _ROLES = Path(__file__).parents[2] / "data" / "roles"
@@ -55,13 +54,9 @@ def role_acls(
 
 def _read(role: str) -> list[dict[str, Any]]:
     try:
-        with BUILT_IN.get(role, Path(role)).open("rb") as file:
-            content = file.read(MIB + 1)
+        document = read_toml(BUILT_IN.get(role, Path(role)))
     except FileNotFoundError:
         raise ValueError(f"the role is neither a file nor one of {', '.join(BUILT_IN)}") from None
-    if len(content) > MIB:
-        raise ValueError("the file is larger than 1 MiB")
-    document = tomllib.loads(content.decode("utf-8-sig"))
     rules = document.pop("rule", None)
     if document or not (rules and isinstance(rules, list) and all(isinstance(each, dict) for each in rules)):
         raise ValueError("invalid role file: a valid one consists of [[rule]] tables and nothing else")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,7 @@ from streamctl.selection.partitions import MAX_ID
 from streamkeep.admin.settings import setting_texts
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.limits import MIB
-from streamkeep_common.text_files import text_of
+from streamkeep_common.settings.toml_file import read_toml
 
 MAX_FILE_BYTES = 16 * MIB
 _KEYS = ("partitions", "replication_factor", "settings")
@@ -21,14 +20,10 @@ _KEYS = ("partitions", "replication_factor", "settings")
 def read_topics(path: Path) -> dict[str, NewTopic]:
     """Return the topics in a file by name, in its order. Raises CommandError."""
     try:
-        with path.open("rb") as file:
-            data = file.read(MAX_FILE_BYTES + 1)
-        if len(data) > MAX_FILE_BYTES:
-            raise ValueError(f"it is larger than {MAX_FILE_BYTES // MIB} MiB")
-        return _topics(tomllib.loads(text_of(data)))
+        return _topics(read_toml(path, max_bytes=MAX_FILE_BYTES))
     except OSError as error:
         raise CommandError(f"{path} cannot be read: {error.strerror}", ExitCode.USAGE) from None
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise CommandError(f"{path} is not a valid topics file: {error}", ExitCode.USAGE) from None
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +16,7 @@ from streamkeep.connect.settings.schema import build
 from streamkeep.connect.settings.secrets import has_reference
 from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.limits import KIB, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, MAX_TOPIC_PATTERN
+from streamkeep_common.settings.toml_file import TomlError, read_toml
 from streamkeep_common.topics import check_topic_name, is_internal
 
 MAX_DEFINITION_BYTES = 256 * KIB
@@ -109,11 +109,7 @@ def parse_definition(values: Mapping[str, object]) -> Definition:
 
 
 def read_definition(path: Path) -> Definition:
-    with path.open("rb") as file:
-        content = file.read(MAX_DEFINITION_BYTES + 1)
-    if len(content) > MAX_DEFINITION_BYTES:
-        raise Refused(f"{path} is larger than 256 KiB")
     try:
-        return parse_definition(tomllib.loads(content.decode("utf-8-sig")))
-    except (Refused, tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        return parse_definition(read_toml(path, max_bytes=MAX_DEFINITION_BYTES))
+    except (Refused, TomlError) as error:
         raise Refused(f"{path}: {error}") from None
