@@ -62,6 +62,10 @@ class MockRegistry:
             return ["AVRO", "JSON", "PROTOBUF"]
         if found := re.fullmatch(r"/schemas/ids/(\d+)", path):
             return dict(enumerate(self.schemas, start=1)).get(int(found[1]))
+        if found := re.fullmatch(r"/schemas/ids/(\d+)/versions", path):
+            with self._lock:
+                holders = [(name, ids) for name, ids in self.subjects.items() if int(found[1]) in ids]
+            return [{"subject": name, "version": ids.index(int(found[1])) + 1} for name, ids in holders]
         _, _, subject, *rest = map(unquote, path.split("/"))
         versions = [
             {"subject": subject, "version": number, "id": each, **self.schemas[each - 1]}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from streamkeep.connect.connector import Secret
@@ -56,6 +57,7 @@ class SchemaDecoder:
     def __init__(self, reader: JsonReader, *, decodes_keys: bool) -> None:
         self._reader = reader
         self._decodes_keys = decodes_keys
+        self._followers: dict[tuple[str, str], JsonReader] = {}
         self._headers: dict[int, tuple[ColumnType, tuple[str, bytes]]] = {}
         """The header of each type, by the type's identity, because hashing a nested type is slow."""
         self._strings: dict[str, str] = {}
@@ -65,22 +67,31 @@ class SchemaDecoder:
         await self._reader.check_access()
 
     async def fetch_schemas(self, records: Sequence[Record]) -> None:
-        keys = [each.key for each in records] if self._decodes_keys else []
-        await self._reader.fetch_schemas([*keys, *(each.value for each in records)])
+        for topic in {each.topic for each in records}:
+            own = [each for each in records if each.topic == topic]
+            if self._decodes_keys:
+                await self._follower(topic, "key").fetch_schemas([each.key for each in own])
+            await self._follower(topic, "value").fetch_schemas([each.value for each in own])
+
+    def _follower(self, topic: str, part: str) -> JsonReader:
+        """Return the reader that gives a topic's keys or values the form of their newest schema."""
+        if (topic, part) not in self._followers:
+            self._followers[topic, part] = self._reader._following(topic, part, partial(log.warning, "%s"))
+        return self._followers[topic, part]
 
     def __call__(self, record: Record) -> Record:
         if self._decodes_keys and record.key and self._reader.schema_id(record.key):
-            record.key = JsonKey(self._decode(record.key, "key", _PLAIN_KEYS)[1])
+            record.key = JsonKey(self._decode(record.topic, record.key, "key", _PLAIN_KEYS)[1])
         if record.value and self._reader.schema_id(record.value):
-            column_type, record.value = self._decode(record.value, "value", "")
+            column_type, record.value = self._decode(record.topic, record.value, "value", "")
             if column_type.members:
                 others = [each for each in record.headers if each[0] != TYPES_HEADER]
                 record.headers = [*others, self._header(column_type)]
         return record
 
-    def _decode(self, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
+    def _decode(self, topic: str, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
         try:
-            return self._reader.to_json(data)
+            return self._follower(topic, part).to_json(data)
         except ValueError as error:
             raise Rejected(f"the {part} cannot be decoded: {error}{hint}") from None
 

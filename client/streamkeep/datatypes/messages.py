@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
 from itertools import count
@@ -12,7 +13,9 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import Error as JsonFormatError
 from google.protobuf.json_format import MessageToDict
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep.datatypes.declarations import (
     JSON,
@@ -32,6 +35,7 @@ Reading = tuple[ColumnType, Callable[[Any], Any]]
 
 CONFLUENT_DECIMAL = "confluent.type.Decimal"
 
+_ANY = "google.protobuf.Any"
 _MAX_DECIMAL_BYTES = 1_024
 _SCALARS = {
     FieldDescriptor.CPPTYPE_INT32: ColumnType("integer"),
@@ -57,25 +61,61 @@ def typed_message(message: Message) -> tuple[ColumnType, Any]:
 
 
 def message_json(message: Message) -> Any:
-    """Return a message in Protobuf's JSON mapping, but Confluent's decimals as numbers."""
+    """Return a message in Protobuf's JSON mapping, but Confluent's decimals as numbers. An `Any` of a type
+    that the schema lacks has its `value` in base64.
+    """
     pool: Any = message.DESCRIPTOR.file.pool
     try:
+        if _has_type(pool, _ANY):
+            message = type(message).FromString(message.SerializePartialToString())
+            convert_unknown_anys(message, lambda data: BytesValue(value=data).SerializeToString())
         mapped = MessageToDict(
             message,
             always_print_fields_with_no_presence=True,
             preserving_proto_field_name=True,
             unquote_int64_if_possible=True,
-            descriptor_pool=pool,
+            descriptor_pool=OpenPool(pool),  # type: ignore[arg-type]
         )
-    except (JsonFormatError, TypeError) as error:
+    except (JsonFormatError, TypeError, DecodeError, RecursionError) as error:
         raise ValueError(str(error)) from error
-    return _with_decimals(message, mapped) if _has_decimals(pool) else mapped
+    return _with_decimals(message, mapped) if _has_type(pool, CONFLUENT_DECIMAL) else mapped
+
+
+class OpenPool:
+    """Makes Protobuf's JSON mapping take a packed type that `pool` lacks for a BytesValue."""
+
+    def __init__(self, pool: Any) -> None:
+        self._pool = pool
+
+    def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - the method of a DescriptorPool
+        with suppress(KeyError):
+            return self._pool.FindMessageTypeByName(name)
+        return BytesValue.DESCRIPTOR
+
+
+def convert_unknown_anys(message: Any, convert: Callable[[bytes], bytes]) -> None:
+    """Replace the bytes of each `Any` whose type is not in the message's pool."""
+    if message.DESCRIPTOR.full_name == _ANY:
+        pool, name = message.DESCRIPTOR.file.pool, message.type_url.rpartition("/")[2]
+        if _has_type(pool, name):
+            packed = GetMessageClass(pool.FindMessageTypeByName(name)).FromString(message.value)
+            convert_unknown_anys(packed, convert)
+            message.value = packed.SerializePartialToString()
+        elif message.type_url or message.value:
+            message.value = convert(message.value)
+        return
+    for field, value in message.ListFields():
+        if field.message_type:
+            is_map = field.message_type.GetOptions().map_entry
+            for part in value.values() if is_map else value if field.is_repeated else [value]:
+                if isinstance(part, Message):
+                    convert_unknown_anys(part, convert)
 
 
 @lru_cache(maxsize=256)
-def _has_decimals(pool: Any) -> bool:
+def _has_type(pool: Any, name: str) -> bool:
     try:
-        pool.FindMessageTypeByName(CONFLUENT_DECIMAL)
+        pool.FindMessageTypeByName(name)
     except KeyError:
         return False
     return True

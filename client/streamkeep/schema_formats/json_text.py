@@ -10,6 +10,7 @@ from typing import Any
 from streamkeep.schema_formats.model import MAX_DEPTH, InvalidSchemaError
 
 _STRING_OR_BRACKET = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{}]', re.DOTALL)
+_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\]++|\\.)*+"?|(//[^\n]*+|/\*.*?\*/)|/\*.*', re.DOTALL)
 
 
 class _Number(float):
@@ -19,13 +20,25 @@ class _Number(float):
     text: str
 
 
-def load(text: str) -> Any:
-    """Parse JSON. Raises `InvalidSchemaError`, also for repeated keys, on which parsers disagree."""
+def load(text: str, *, is_strict: bool = True) -> Any:
+    """Parse JSON. Raises `InvalidSchemaError`.
+
+    With `is_strict`, NaN and repeated keys are errors too, since parsers disagree on them.
+    """
     check_depth(_STRING_OR_BRACKET.findall(text))
     try:
+        if not is_strict:
+            return json.loads(text, parse_float=_any_number)
         return json.loads(text, object_pairs_hook=_object, parse_float=_number, parse_constant=_number)
     except ValueError as error:
         raise InvalidSchemaError(f"the schema is not valid JSON: {error}") from None
+
+
+def without_comments(text: str) -> str:
+    """Blank out `//` and `/* */` comments, so that errors keep their positions."""
+    if "/*" not in text and "//" not in text:
+        return text
+    return _STRING_OR_COMMENT.sub(lambda found: re.sub(".", " ", found[1]) if found[1] else found[0], text)
 
 
 def check_depth(tokens: list[str]) -> None:
@@ -76,8 +89,12 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _number(text: str) -> float:
-    number = _Number(text)
-    if not math.isfinite(number):
+    if not math.isfinite(number := _any_number(text)):
         raise ValueError(f"{text[:40]} is not a finite number")
+    return number
+
+
+def _any_number(text: str) -> float:
+    number = _Number(text)
     number.text = text
     return number

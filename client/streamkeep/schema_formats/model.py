@@ -34,6 +34,8 @@ class Schema:
     """For Protobuf, either `.proto` text or a `FileDescriptorProto` in base64."""
     references: tuple[tuple[str, str], ...] = ()
     """The name and text of every direct or indirect reference, each after those that it depends on."""
+    is_new: bool = True
+    """Whether to validate it. A stored schema may come from a laxer registry, and need only be readable."""
 
     def imports(self) -> dict[str, str]:
         """The references by name. Raises `InvalidSchemaError` if a name has two meanings."""
@@ -61,6 +63,8 @@ class Parsed:
     """Equal for schemas that differ only in spelling and order. It is `normalized_text`'s `fingerprint`."""
     descriptor: str | None = None
     """For Protobuf, the `FileDescriptorProto` in base64, which `format=serialized` asks for."""
+    resolved_text: str | None = None
+    """For Avro with references, the schema with their types written out, which `format=resolved` asks for."""
 
 
 class Problem(NamedTuple):

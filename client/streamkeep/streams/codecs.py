@@ -14,6 +14,7 @@ from uuid import UUID
 import msgspec
 import msgspec.inspect
 
+from streamkeep.datatypes.branches import has_branches
 from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, Serializer
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
@@ -229,7 +230,7 @@ def state_codec(kind: Any) -> Codec:
 
 
 def _equal(kind: Any, value: Any, back: Any) -> bool:
-    return bool(back == value) and (kind is not Any or type(back) is type(value))
+    return bool(back == value) and (kind is not Any or type(back) is type(value)) and not has_branches(value)
 
 
 def check_storable(value: Any, encode_state: Callable[[Any], bytes]) -> None:

@@ -21,6 +21,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from streamkeep.datatypes.branches import Branch, in_branch, without_branch
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.json_types import is_model, without_numpy
 from streamkeep.streams.process import Process
@@ -272,6 +273,8 @@ class ExactForm:
         return self._pack_container(value, path)
 
     def _pack_container(self, value: Any, path: str) -> list[Any]:
+        if isinstance(value, Branch):
+            return ["branch", self.pack(without_branch(value), path), value.avro_branch, value.has_lookalike]
         kind = type(value)
         if kind in _SEQUENCES.values():
             return [kind.__name__, *self._pack_all(value, path)]
@@ -377,8 +380,8 @@ def _build_subclass(name: str, base: Any) -> Any:
 
 
 def _build_standard(tag: str, items: list[Any]) -> Any:
-    if tag == "subclass":
-        return _build_subclass(*items)
+    if tag in ("subclass", "branch"):
+        return _build_subclass(*items) if tag == "subclass" else in_branch(*items)
     if tag in _PARSERS:
         return _PARSERS[tag](items[0])
     if tag in _MAPPINGS:

@@ -14,6 +14,7 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 
+from streamkeep.datatypes.branches import without_branch
 from streamkeep.serializers import Serializer
 
 JSON_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
@@ -88,7 +89,7 @@ def _encode_other(value: Any) -> Any:
         return msgspec.Raw(_serializer(model).encode(value))
     if isinstance(value, deque):
         return list(value)
-    if (plain := without_numpy(value)) is not value:
+    if (plain := without_branch(without_numpy(value))) is not value:
         return plain
     raise TypeError(f"an object of type {type(value).__name__} cannot be written as JSON")
 

@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 import msgspec.inspect
 
+from streamkeep.datatypes.branches import without_branch
 from streamkeep.streams.json_types import JSON_ERRORS, is_model, without_numpy
 from streamkeep.streams.shapes import classes_in, field_names, fields_of, is_record
 
@@ -223,7 +224,7 @@ def _plain(value: Any) -> Any:
         return list(value)
     if type(value).__module__.startswith(_TEXT_MODULES):
         return str(value)
-    if (plain := without_numpy(value)) is not value:
+    if (plain := without_branch(without_numpy(value))) is not value:
         return plain
     raise TypeError(f"an object of type {type(value).__name__} cannot be part of a key")
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from google.protobuf.message import Message
 
+from streamkeep.datatypes.branches import with_branch_fields, with_names
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.messages import message_json, typed_message
 from streamkeep.datatypes.values import decode_leniently, encode_decoded, excerpt
@@ -24,10 +26,22 @@ class Formats:
     types: Types = "basic"
     keys: Serializer[Any] | None = None
     values: Serializer[Any] | None = None
+    resolved: Serializer[Any] | None = None
+    """Decodes the values' fields instead of `values`, which then only shows them as they are stored."""
 
     def __post_init__(self) -> None:
         if self.types not in ("basic", "full"):
             raise ValueError(f'types must be "basic" or "full", not {self.types!r}')
+
+    def following(self, topic: str, warn: Callable[[str], None]) -> Formats:
+        """Return the formats in which a registry's records follow the newest version of their schema."""
+
+        def follower(serializer: Any, part: str) -> Any:
+            return (
+                serializer._following(topic, part, warn) if hasattr(serializer, "_following") else serializer
+            )
+
+        return replace(self, keys=follower(self.keys, "key"), resolved=follower(self.values, "value"))
 
     @property
     def is_basic(self) -> bool:
@@ -42,11 +56,12 @@ class Formats:
 
     def value_bytes(self, data: bytes) -> bytes | None:
         """Return a value as `_value` has it. Raises ValueError."""
-        return data if self.values is None else as_bytes(self.values.decode(data))
+        return data if self.values is None else as_bytes(with_names(self.values.decode(data)))
 
     def fields(self, data: bytes) -> Typed:
         """Return a value's fields as a dict. Raises ValueError if the value is not an object."""
-        column_type, value = (None, data) if self.values is None else self._decode(self.values, data)
+        serializer = self.resolved or self.values
+        column_type, value = (None, data) if serializer is None else self._decode(serializer, data)
         if column_type is None:
             value = decode_leniently(value)
         if not isinstance(value, dict):
@@ -76,4 +91,4 @@ def as_bytes(value: Any) -> bytes | None:
         return value.encode()
     if hasattr(value, "model_dump_json"):
         return str(value.model_dump_json()).encode()
-    return encode_decoded(message_json(value) if isinstance(value, Message) else value)
+    return encode_decoded(message_json(value) if isinstance(value, Message) else with_branch_fields(value))

@@ -96,7 +96,10 @@ class TopicTable:
         client_id: str = "",
     ) -> None:
         check_on_error(on_error)
-        new_sample = partial(Sample, columns, Formats(types, key_serializer, value_serializer))
+        formats = Formats(types, key_serializer, value_serializer)
+        new_sample = partial(
+            Sample, columns, formats.following(topic, lambda text: self._notify(Notice(text)))
+        )
         new_sample()  # This checks the declarations before anything is fetched.
         since_ms, until_ms = _time_range(since, until)
         self._connect = partial(_connected, bootstrap, request_timeout_ms, tls, credentials, client_id)

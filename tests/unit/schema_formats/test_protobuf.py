@@ -137,3 +137,36 @@ def test_a_file_that_only_imports_publicly_is_compared_by_what_it_imports():
 
     assert [each.path for each in problems(wrapping("string a = 1;"), wrapping("int32 a = 1;"))] == ["/M/1"]
     assert not problems(wrapping("int32 a = 1; bool b = 2;"), wrapping("int32 a = 1;"))
+
+
+@pytest.mark.parametrize("package", ["shop", "io.confluent.shop"])
+def test_confluents_options_need_no_import_in_any_package(package):
+    text = f"""syntax = "proto3"; package {package}; import "confluent/type/decimal.proto";
+        message V {{ confluent.type.Decimal a = 1 [(confluent.field_meta) = {{ doc: "d" }}]; }} // end"""
+    parsed = parse(Schema("PROTOBUF", text))
+    assert (
+        parsed.text == text and parse(Schema("PROTOBUF", parsed.descriptor)).fingerprint == parsed.fingerprint
+    )
+
+
+def test_only_a_stored_schema_may_use_options_that_nothing_defines():
+    text = """syntax = "proto3"; option (a.b) = { c: [1, 2] };
+        message V { int32 a = 1 [(v.rules).int32 = {gt: 0, lt: 9}, json_name = "]"];
+        int32 b = 2 [(x) = 1]; }"""
+    with pytest.raises(InvalidSchemaError, match="unknown"):
+        parse(Schema("PROTOBUF", text))
+    plain = 'syntax = "proto3"; message V { int32 a = 1 [json_name = "]"]; int32 b = 2; }'
+    assert (
+        parse(Schema("PROTOBUF", text, is_new=False)).descriptor
+        == parse(Schema("PROTOBUF", plain)).descriptor
+    )
+
+
+@pytest.mark.parametrize(
+    ("language", "feature"), [("go", "api_level = API_OPAQUE"), ("java", "large_enum = true")]
+)
+def test_the_features_of_editions_are_built_in(language, feature):
+    text = f"""edition = "2024"; import "google/protobuf/{language}_features.proto";
+        option features.(pb.{language}).{feature}; message V {{ int32 a = 1; }}"""
+    parsed = parse(Schema("PROTOBUF", text))
+    assert parse(Schema("PROTOBUF", parsed.descriptor)).fingerprint == parsed.fingerprint

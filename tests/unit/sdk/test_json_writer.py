@@ -110,7 +110,7 @@ def test_omitted_fields_get_their_defaults_in_avros_own_notation(registry):
     )
     schema["fields"] = [each | {"default": defaults[each["name"]]} for each in schema["fields"]]
     assert shown(registry, encoder_of(registry, schema)("{}")) == (
-        '{"raw":"/w==","price":0.01,"day":"1970-01-02","rate":0.1,"pet":{"name":"Tom"},"no":null}'
+        '{"raw":"/w==","price":0.01,"day":"1970-01-02","rate":0.1,"pet":{"Cat":{"name":"Tom"}},"no":null}'
     )
 
 

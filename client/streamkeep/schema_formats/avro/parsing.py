@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import math
 import re
 from typing import Any, NamedTuple
 
 from streamkeep.schema_formats import json_text
-from streamkeep.schema_formats.avro.types import PRIMITIVES, Field, Type
+from streamkeep.schema_formats.avro.types import PRIMITIVES, Field, Type, is_count
 from streamkeep.schema_formats.json_text import excerpt
 from streamkeep.schema_formats.model import InvalidSchemaError, Schema
 
@@ -24,19 +23,29 @@ class Read(NamedTuple):
     """JSON with one spelling for names and primitives, and one order for attributes."""
 
 
-def read_schema(schema: Schema, *, is_new: bool) -> Read:
-    """Raises `InvalidSchemaError`.
+def read_schema(schema: Schema) -> Read:
+    """Raises `InvalidSchemaError`. Names, defaults and decimals are checked only if the schema is new."""
+    return _Reader(_imported(schema), is_strict=schema.is_new).document(schema.text)
 
-    Names, defaults and decimals are checked only if the schema `is_new`. A stored one may have been imported
-    from a laxer registry, and its successors must still be compared with it.
-    """
+
+def resolved(schema: Schema) -> Any:
+    """Return the canonical form in which each imported type is written out where it is first used."""
+    return _Inliner(_imported(schema)).document(schema.text).canonical
+
+
+def load_json(text: str, *, is_strict: bool) -> Any:
+    """Parse a schema's JSON. Like Avro's Java parser, allow comments."""
+    return json_text.load(json_text.without_comments(text), is_strict=is_strict)
+
+
+def _imported(schema: Schema) -> dict[str, Read]:
     known: dict[str, Read] = {}
     for name, text in schema.imports().items():
         try:
             _Reader(known, is_strict=False).document(text)
         except InvalidSchemaError as error:
             raise InvalidSchemaError(f"in the reference {excerpt(name)}: {error}") from None
-    return _Reader(known, is_strict=is_new).document(schema.text)
+    return known
 
 
 class _Reader:
@@ -49,7 +58,7 @@ class _Reader:
         self._defaults: list[tuple[str, Field]] = []
 
     def document(self, text: str) -> Read:
-        found = self._type(json_text.load(text), "", "")
+        found = self._type(load_json(text, is_strict=self._is_strict), "", "")
         # Defaults come last, because one may hold a record whose definition was not finished yet.
         for path, each in self._defaults if self._is_strict else ():
             default = excerpt(each.attributes["default"])
@@ -70,9 +79,12 @@ class _Reader:
             member = self._type(value[key], namespace, f"{path}/{key}")
             return Read(Type(kind, value, members=[member.type]), _ordered(value | {key: member.canonical}))
         if kind in PRIMITIVES:
-            self._check_decimal(value, path)
-            return Read(Type(kind, value), _ordered(value) if len(value) > 1 else kind)
-        named = self._named(kind, namespace, path)
+            self._check_decimal(primitive := Type(kind, value), path)
+            return Read(primitive, _ordered(value) if len(value) > 1 else kind)
+        return self._reference(value, namespace, path)
+
+    def _reference(self, value: dict[str, Any], namespace: str, path: str) -> Read:
+        named = self._named(value["type"], namespace, path)
         return Read(named, _ordered(value | {"type": named.name}) if len(value) > 1 else named.name)
 
     def _named(self, name: str, namespace: str, path: str) -> Type:
@@ -87,7 +99,8 @@ class _Reader:
         found = [self._type(each, namespace, f"{path}/{index}") for index, each in enumerate(branches)]
         members = [each.type for each in found]
         _require(all(each.kind != "union" for each in members), path, "a union cannot contain a union")
-        _require_distinct([str(each) for each in members], path, "the union has the type")
+        if self._is_strict:
+            _require_distinct([str(each) for each in members], path, "the union has the type")
         return Read(Type("union", members=members), [each.canonical for each in found])
 
     def _definition(self, value: dict[str, Any], enclosing: str, path: str) -> Read:
@@ -108,8 +121,8 @@ class _Reader:
         elif kind == "enum":
             self._check_enum(value, path)
         else:
-            _require(_is_count(value.get("size")), path, '"size" must be a whole number of bytes')
-            self._check_decimal(value, path)
+            _require(is_count(value.get("size")), path, '"size" must be a whole number of bytes')
+            self._check_decimal(defined, path)
         found = Read(defined, _ordered(canonical))
         earlier = self._known.setdefault(name, found)
         _require(earlier.canonical == found.canonical, path, f"a reference defines {name} differently")
@@ -137,7 +150,7 @@ class _Reader:
         self._check_name(name, path)
         _require(name not in record.fields, path, f"{record} has the field {excerpt(name)} twice")
         is_valid = str(value.get("order", "ignore")).lower() in ("ascending", "descending", "ignore")
-        _require(is_valid, path, '"order" must be ascending, descending or ignore')
+        _require(is_valid or not self._is_strict, path, '"order" must be ascending, descending or ignore')
         found = self._type(value["type"], namespace, f"{path}/type")
         record.fields[name] = Field(name, found.type, _strings(value, "aliases", path), value)
         if "default" in value:
@@ -158,17 +171,36 @@ class _Reader:
         if self._is_strict and (default := value.get("default")) is not None:
             _require(default in symbols, path, f"the default {excerpt(default)} is not one of the symbols")
 
-    def _check_decimal(self, value: dict[str, Any], path: str) -> None:
+    def _check_decimal(self, kind: Type, path: str) -> None:
         """Java reads an invalid decimal as bytes and fastavro refuses it, so no meaning can be promised."""
-        is_decimal = value.get("logicalType") == "decimal" and value["type"] in ("bytes", "fixed")
-        if not (self._is_strict and is_decimal):
-            return
-        precision, scale = value.get("precision", 0), value.get("scale", 0)
-        is_valid = _is_count(precision) and _is_count(scale) and precision >= max(scale, 1)
-        _require(is_valid, path, 'a decimal needs a positive "precision", and a "scale" from 0 up to that')
-        if value["type"] == "fixed":
-            digits = math.floor(math.log10(2) * (8 * value["size"] - 1))
-            _require(precision <= digits, path, f"{value['size']} bytes cannot hold {precision} digits")
+        if (
+            self._is_strict
+            and kind.kind in ("bytes", "fixed")
+            and kind.attributes.get("logicalType") == "decimal"
+        ):
+            _require(not kind.decimal_problem, path, kind.decimal_problem)
+
+
+class _Inliner(_Reader):
+    """Reads an imported type as if the document defined it."""
+
+    def __init__(self, imported: dict[str, Read]) -> None:
+        super().__init__({}, is_strict=False)
+        self._imported = imported
+
+    def _reference(self, value: dict[str, Any], namespace: str, path: str) -> Read:
+        names = (_full_name(value["type"], namespace), value["type"])
+        name = next((each for each in names if each in self._defined or each in self._imported), "")
+        if name in self._defined or not name:
+            return super()._reference(value, namespace, path)
+        own_namespace = {"namespace": name.rpartition(".")[0]}
+        return self._definition(self._imported[name].canonical | own_namespace, namespace, path)
+
+    def _definition(self, value: dict[str, Any], enclosing: str, path: str) -> Read:
+        namespace = enclosing if value.get("namespace") is None else value["namespace"]
+        if (name := _full_name(value["name"], namespace)) in self._defined:
+            return Read(self._defined[name], name)
+        return super()._definition(value, enclosing, path)
 
 
 def _full_name(name: str, namespace: str) -> str:
@@ -177,10 +209,6 @@ def _full_name(name: str, namespace: str) -> str:
 
 def _ordered(value: dict[str, Any]) -> dict[str, Any]:
     return {key: value[key] for key in (*_FIRST_KEYS, *sorted(value)) if key in value}
-
-
-def _is_count(value: Any) -> bool:
-    return type(value) is int and 0 <= value < 2**31
 
 
 def _strings(value: dict[str, Any], key: str, path: str) -> list[str]:

@@ -25,6 +25,12 @@ def resolve(reader: Type, writer: Type) -> Comparison:
     return _Resolution().run(reader, writer)
 
 
+def reading_branch(reader: Type, writer: Type) -> Type | None:
+    """Return the reader's type, or the branch of it, that reads values of a `writer` which is no union."""
+    branches = reader.members if reader.kind == "union" else [reader]
+    return _choose(branches, writer) or next((each for each in branches if _matches(each, writer)), None)
+
+
 class _Resolution:
     """Visits each pair of types once, so recursive and widely shared types take no extra time."""
 

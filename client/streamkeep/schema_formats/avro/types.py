@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,6 +25,25 @@ class Type:
     """A union's branches, or the one type of an array's items or a map's values."""
     fields: dict[str, Field] = field(default_factory=dict)
 
+    @property
+    def logical_type(self) -> str:
+        """The logical type, or "" if there is none. The specification ignores an invalid one."""
+        name, size = self.attributes.get("logicalType"), self.attributes.get("size")
+        if not isinstance(name, str) or self.kind == "record":
+            return ""
+        is_invalid = (name == "decimal" and self.decimal_problem) or (name == "duration" and size != 12)
+        return "" if is_invalid else name
+
+    @property
+    def decimal_problem(self) -> str:
+        """Why the attributes are not those of a valid decimal, or ""."""
+        precision, scale = self.attributes.get("precision", 0), self.attributes.get("scale", 0)
+        if not (is_count(precision) and is_count(scale) and precision >= max(scale, 1)):
+            return 'a decimal needs a positive "precision", and a "scale" from 0 up to that'
+        if self.kind == "fixed" and precision > math.floor(math.log10(2) * (8 * self.attributes["size"] - 1)):
+            return f"{self.attributes['size']} bytes cannot hold {precision} digits"
+        return ""
+
     def __str__(self) -> str:
         if self.kind == "union":
             return f"[{', '.join(each.name or each.kind for each in self.members[:10])}]"
@@ -39,21 +59,25 @@ class Field:
 
     @property
     def has_valid_default(self) -> bool:
-        return "default" in self.attributes and _allows(self.type, self.attributes["default"])
+        return "default" in self.attributes and allows(self.type, self.attributes["default"])
 
 
-def _allows(expected: Type, value: Any) -> bool:
+def is_count(value: Any) -> bool:
+    return type(value) is int and 0 <= value < 2**31
+
+
+def allows(expected: Type, value: Any) -> bool:
     """Whether `value` is the JSON encoding of a default of this type."""
     if expected.kind == "union":
-        return any(_allows(branch, value) for branch in expected.members)
+        return any(allows(branch, value) for branch in expected.members)
     if isinstance(value, list):
-        return expected.kind == "array" and all(_allows(expected.members[0], each) for each in value)
+        return expected.kind == "array" and all(allows(expected.members[0], each) for each in value)
     if not isinstance(value, dict):
         return _allows_text(expected, value) if isinstance(value, str) else _allows_literal(expected, value)
     if expected.kind == "map":
-        return all(_allows(expected.members[0], each) for each in value.values())
+        return all(allows(expected.members[0], each) for each in value.values())
     return expected.kind == "record" and all(
-        _allows(each.type, value[name]) if name in value else each.has_valid_default
+        allows(each.type, value[name]) if name in value else each.has_valid_default
         for name, each in expected.fields.items()
     )
 

@@ -19,7 +19,9 @@ from streamkeep.schema_formats.model import (
 
 
 def parse(schema: Schema) -> Parsed:
-    source = load_schema(schema).root.source
+    source = (
+        load_schema(schema).root.source if schema.is_new else json_text.load(schema.text, is_strict=False)
+    )
     text, normalized = json_text.dump(source), json_text.dump(source, sort_keys=True)
     return Parsed(text, fingerprint("JSON", text), normalized, fingerprint("JSON", normalized))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 from urllib.parse import urljoin
@@ -37,6 +38,18 @@ class Loaded(NamedTuple):
     """The path of a `$dynamicRef` or `$recursiveRef`, whose target depends on how it is reached."""
 
 
+class Opened(NamedTuple):
+    documents: list[Any]
+    """The schema's JSON, and then that of its references."""
+    draft: Any
+    resolver: Any
+
+
+def open_schema(schema: Schema) -> Opened:
+    """Parse a schema and its references, without following any `$ref`. Raises `InvalidSchemaError`."""
+    return _Loader().open(schema, Draft7Validator)
+
+
 def load_schema(schema: Schema, default: Any = Draft7Validator) -> Loaded:
     """`default` is the draft of a schema that names none. Raises `InvalidSchemaError`."""
     return _Loader().load(schema, default)
@@ -51,19 +64,29 @@ class _Loader:
         self._references: dict[Node, tuple[Any, Any, Any]] = {}
         self._dynamic: dict[Node, str] = {}
 
-    def load(self, schema: Schema, default: Any) -> Loaded:
-        source = json_text.load(schema.text)
-        draft = self._index(source, "#", default)
-        self._validate(source, "#", draft)
-        root = _resource(source, draft)
+    def open(self, schema: Schema, default: Any) -> Opened:
+        documents: list[Any] = []
+
+        def read(text: str, path: str, default: Any) -> tuple[Resource[Any], Any]:
+            documents.append(document := json_text.load(text, is_strict=schema.is_new))
+            if not schema.is_new:
+                draft = validator_for(document, default)
+            else:
+                self._validate(document, path, draft := self._index(document, path, default))
+            return _resource(document, draft), draft
+
+        root, draft = read(schema.text, "#", default)
         registry: Any = METASCHEMAS
         for name, text in schema.imports().items():
-            document = json_text.load(text)
-            own_draft = self._index(document, f"{name}#", draft)
-            self._validate(document, f"{name}#", own_draft)
+            resource, _ = read(text, f"{name}#", draft)
             for uri in (name, _joined(root.id() or "", name)):
-                registry = registry.with_resource(uri, _resource(document, own_draft))
-        node = self._build(source, "#", draft, registry.resolver_with_root(root))
+                registry = registry.with_resource(uri, resource)
+        return Opened(documents, draft, registry.resolver_with_root(root))
+
+    def load(self, schema: Schema, default: Any) -> Loaded:
+        # The graph relies on every keyword being valid.
+        (source, *_), draft, resolver = self.open(replace(schema, is_new=True), default)
+        node = self._build(source, "#", draft, resolver)
         reachable = self._link(node)
         _refuse_endless_loops(reachable)
         is_ambiguous = isinstance(source, dict) and _draft_of(source, "#", None) is None

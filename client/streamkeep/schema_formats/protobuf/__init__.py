@@ -18,10 +18,11 @@ from streamkeep.schema_formats.protobuf.printer import print_file
 
 
 def parse(schema: Schema) -> Parsed:
-    loader = Loader(schema.imports())
+    loader = Loader(schema.imports(), is_strict=schema.is_new)
     text, file = loader.load(schema.text)
     pool = loader.link(file).pool
-    printed, normalized = print_file(file, pool), print_file(file, pool, normalize=True)
+    normalized = print_file(file, pool, normalize=True)
+    plain, ordered = (print_file(file, pool, normalize=each, for_fingerprint=True) for each in (False, True))
     if (size := len(normalized.encode())) > MAX_SCHEMA_BYTES:
         raise InvalidSchemaError(
             f"the schema has {size:,} bytes as normalized .proto text, and the limit is {MAX_SCHEMA_BYTES:,}"
@@ -29,13 +30,13 @@ def parse(schema: Schema) -> Parsed:
     file.name = "default"  # As in Confluent's registry. Clients rename the file when they import it.
     descriptor = b64encode(file.SerializeToString(deterministic=True)).decode()
     return Parsed(
-        text, fingerprint("PROTOBUF", printed), normalized, fingerprint("PROTOBUF", normalized), descriptor
+        text, fingerprint("PROTOBUF", plain), normalized, fingerprint("PROTOBUF", ordered), descriptor
     )
 
 
 def compare(reader: Schema, writer: Schema) -> Comparison:
     files = []
     for schema in (reader, writer):
-        loader = Loader(schema.imports())
+        loader = Loader(schema.imports(), is_strict=False)
         files.append(loader.link(loader.load(schema.text)[1]))
     return compare_files(*files)

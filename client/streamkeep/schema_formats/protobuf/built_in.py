@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from importlib import import_module
+from importlib import import_module, resources
 
 _GOOGLE_MODULES = {
     f"google/{folder}/{name}.proto": f"google.{folder}.{name}_pb2"
@@ -15,6 +15,9 @@ _GOOGLE_MODULES = {
     }.items()
     for name in names.split()
 }
+_FEATURE_FILES = {f"google/protobuf/{language}_features.proto" for language in ("cpp", "go", "java")}
+META_FILE = "confluent/meta.proto"
+META_OPTION = 1088
 
 # Confluent's clients have these compiled in, which fixes every name and number.
 _META_OPTIONS = {
@@ -25,14 +28,14 @@ _META_OPTIONS = {
     "EnumValue": "enum_value",
 }
 _CONFLUENT_FILES = {
-    "confluent/meta.proto": """package confluent;
+    META_FILE: """package confluent;
         import "google/protobuf/descriptor.proto";
         message Meta {
           string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4;
         }
         message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }"""
     + "".join(
-        f"extend google.protobuf.{kind}Options {{ Meta {name}_meta = 1088; }}"
+        f"extend google.protobuf.{kind}Options {{ Meta {name}_meta = {META_OPTION}; }}"
         for kind, name in _META_OPTIONS.items()
     ),
     "confluent/type/decimal.proto": """package confluent.type;
@@ -49,4 +52,4 @@ def built_in_schema(name: str) -> str | None:
         return f'syntax = "proto3"; {_CONFLUENT_FILES[name]}'
     if name in _GOOGLE_MODULES:
         return b64encode(import_module(_GOOGLE_MODULES[name]).DESCRIPTOR.serialized_pb).decode()
-    return None
+    return (resources.files("grpc_tools") / "_proto" / name).read_text() if name in _FEATURE_FILES else None

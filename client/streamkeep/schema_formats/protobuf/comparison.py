@@ -32,6 +32,11 @@ def compare_files(reader: Any, writer: Any) -> Comparison:
     return _Comparer().run(reader, writer)
 
 
+def compare_messages(reader: Any, writer: Any) -> Comparison:
+    """Compare the `Descriptor`s of two message types."""
+    return _Comparer().messages((reader, writer))
+
+
 class _Comparer:
     def __init__(self) -> None:
         self._found = Comparison([], [])
@@ -41,6 +46,10 @@ class _Comparer:
         if reader.package != writer.package:
             self._refuse("/", f"the reader's package is {reader.package!r}, the writer's {writer.package!r}")
         self._declarations(_messages_of(reader), _messages_of(writer))
+        return self.messages()
+
+    def messages(self, *pairs: tuple[Any, Any]) -> Comparison:
+        self._pending += pairs
         seen: set[tuple[str, str]] = set()
         while self._pending:
             read, written = self._pending.popleft()

@@ -13,22 +13,28 @@ from google.protobuf.message import DecodeError
 
 from streamkeep.schema_formats.json_text import check_depth, excerpt
 from streamkeep.schema_formats.model import InvalidSchemaError
-from streamkeep.schema_formats.protobuf.built_in import built_in_schema
+from streamkeep.schema_formats.protobuf.built_in import META_FILE, META_OPTION, built_in_schema
 from streamkeep.schema_formats.protobuf.printer import print_file
 from streamkeep.schema_formats.protobuf.protoc import FILE_NAME, compile_text
+from streamkeep.schema_formats.protobuf.unlinked import without_custom_options
 
 _TOKEN = re.compile(
     r"""//[^\n]*+ | /\*.*?(?:\*/|\Z) | "(?:[^"\\\n]|\\.)*+"? | '(?:[^'\\\n]|\\.)*+'? | [\[\]{};]
-    | \boption\s++map_entry\s*+=\s*+true\b | \bimport\b""",
+    | \boption\s++map_entry\s*+=\s*+true\b | \bimport\b
+    | (?<![\w.])\.?confluent\.(?:(?:file|message|field|enum|enum_value)_meta|type\.(?:Decimal|Variant))\b""",
     re.DOTALL | re.VERBOSE,
 )
 _MAP_ENTRY_MARK = "__explicit_map_entry__"
 
 
 class Loader:
-    """Loads one schema, and those of the `references` and built-in files that it imports."""
+    """Loads one schema, and those of the `references` and built-in files that it imports.
 
-    def __init__(self, references: Mapping[str, str]) -> None:
+    Unless it `is_strict`, it leaves out the custom options of a text that cannot be compiled with them.
+    """
+
+    def __init__(self, references: Mapping[str, str], *, is_strict: bool) -> None:
+        self._is_strict = is_strict
         self._references = references
         self._pool = DescriptorPool()
         self._files: dict[str, FileDescriptorProto] = {}
@@ -41,7 +47,13 @@ class Loader:
             if not _restore_map_entries(file.message_type):
                 return schema, file
             return schema, self._compile(self._print(file))
-        text = self._print(given)
+        try:
+            text = self._print(given)
+        except InvalidSchemaError as error:
+            if f"option {META_OPTION} " not in str(error) or META_FILE in given.dependency:
+                raise
+            given.dependency.append(META_FILE)
+            text = self._print(given)
         return text, self._compile(text)
 
     def link(self, file: FileDescriptorProto) -> FileDescriptor:
@@ -63,9 +75,19 @@ class Loader:
             raise InvalidSchemaError("the Protobuf schema is empty")
         tokens = [token for token in _TOKEN.findall(text) if not token.startswith("/")]
         check_depth(tokens)
-        for name in _imported_names(tokens):
+        names = _imported_names(tokens)
+        if META_FILE not in names and any(each.endswith("_meta") for each in tokens):
+            # Confluent's converter uses these options without importing them.
+            text, names = f'{text}\nimport "{META_FILE}";', [*names, META_FILE]
+        for name in names:
             self._import(name)
-        return compile_text(_TOKEN.sub(_mark_map_entry, text), self._files.values())
+        text = _TOKEN.sub(_for_protoc, text)
+        try:
+            return compile_text(text, self._files.values())
+        except InvalidSchemaError:
+            if self._is_strict:
+                raise
+        return compile_text(without_custom_options(text), self._files.values())
 
     def _import(self, name: str) -> None:
         if name in self._files:
@@ -119,8 +141,12 @@ def _imported_names(tokens: list[str]) -> list[str]:
     return [name for name in names if name]
 
 
-def _mark_map_entry(token: re.Match[str]) -> str:
-    """Java's serializer spells a map as a message with `option map_entry = true`, which protoc refuses."""
+def _for_protoc(token: re.Match[str]) -> str:
+    """Rewrite what Java's serializer writes and protoc refuses: a map as a message with the option
+    `map_entry`, and Confluent's own names within a package such as io.confluent.
+    """
+    if token[0].startswith("confluent."):
+        return f".{token[0]}"
     return f'reserved "{_MAP_ENTRY_MARK}"' if token[0].startswith("option") else token[0]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 from google.protobuf import text_encoding, text_format
@@ -18,8 +19,11 @@ def quoted(value: str | bytes) -> str:
     return f'"{escaped}"'
 
 
-def assignments(options: Message, pool: DescriptorPool) -> list[str]:
-    """Return `name = value` for each option, by number. `pool` has the definitions of custom options."""
+def assignments(options: Message, pool: DescriptorPool, hidden: Container[str]) -> list[str]:
+    """Return `name = value` for each option, by number. `pool` has the definitions of custom options.
+
+    A name that starts with one of the `hidden` gets a leading dot.
+    """
     if not options.ByteSize():
         return []
     options = _with_extensions(options, pool)
@@ -28,7 +32,8 @@ def assignments(options: Message, pool: DescriptorPool) -> list[str]:
         raise InvalidSchemaError(f"no import defines the option {number} in the schema's {kind}")
     found: list[str] = []
     for field, value in options.ListFields():
-        name = f"({field.full_name})" if field.is_extension else field.name
+        dot = "." if field.full_name.partition(".")[0] in hidden else ""
+        name = f"({dot}{field.full_name})" if field.is_extension else field.name
         values = value if field.is_repeated else [value]
         found += [f"{name} = {_literal(field, each, pool)}" for each in values]
     return found

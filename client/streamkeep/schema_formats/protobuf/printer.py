@@ -33,9 +33,21 @@ _MAX_ENUM_NUMBER = 2**31 - 1
 _VISIBILITIES = {SymbolVisibility.VISIBILITY_LOCAL: "local ", SymbolVisibility.VISIBILITY_EXPORT: "export "}
 
 
-def print_file(file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool = False) -> str:
-    """`pool` must have accepted `file`. To `normalize` is to sort all whose order has no meaning."""
-    return "\n".join(_Printer(file, pool, normalize=normalize).file()) + "\n"
+def print_file(
+    file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool = False, for_fingerprint: bool = False
+) -> str:
+    """`pool` must have accepted `file`. To `normalize` is to sort all whose order has no meaning.
+
+    An option's name has a leading dot only where protoc needs one, since Confluent's clients do not expect
+    it. Stored fingerprints are those of the text without such dots.
+    """
+    hidden = set() if for_fingerprint else {*file.package.split(".")[1:], *_message_names(file.message_type)}
+    return "\n".join(_Printer(file, pool, hidden, normalize=normalize).file()) + "\n"
+
+
+def _message_names(messages: Iterable[DescriptorProto]) -> Iterator[str]:
+    for each in messages:
+        yield from (each.name, *_message_names(each.nested_type))
 
 
 class _Scope:
@@ -62,7 +74,10 @@ class _Scope:
 
 
 class _Printer:
-    def __init__(self, file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool) -> None:
+    def __init__(
+        self, file: FileDescriptorProto, pool: DescriptorPool, hidden: set[str], *, normalize: bool
+    ) -> None:
+        self._hidden = hidden
         self._file = file
         self._pool = pool
         self._normalize = normalize
@@ -105,7 +120,7 @@ class _Printer:
         yield from self._reserved(message, end_offset=1, maximum=_MAX_FIELD_NUMBER)
         for each in self._sorted(message.extension_range, "start"):
             span = _span(each.start, each.end - 1, _MAX_FIELD_NUMBER)
-            yield f"extensions {span}{_bracketed(assignments(each.options, self._pool))};"
+            yield f"extensions {span}{_bracketed(self._assignments(each.options))};"
         for oneof, fields in self._field_runs(message, scope):
             for nested in scope.take_before(fields):
                 yield from self._message(nested, scope)
@@ -176,13 +191,13 @@ class _Printer:
         implied = re.sub(r"_+(.?)", lambda match: match[1].upper(), field.name)
         if field.HasField("json_name") and field.json_name != implied:
             found.append(f"json_name = {quoted(field.json_name)}")
-        return found + assignments(field.options, self._pool)
+        return found + self._assignments(field.options)
 
     def _enum(self, enum: EnumDescriptorProto) -> Iterator[str]:
         lines = self._statements(enum.options) + self._reserved(enum, end_offset=0, maximum=_MAX_ENUM_NUMBER)
         # The first value is the default, and stays first.
         for each in [*enum.value[:1], *self._sorted(enum.value[1:], "number")]:
-            lines.append(f"{each.name} = {each.number}{_bracketed(assignments(each.options, self._pool))};")
+            lines.append(f"{each.name} = {each.number}{_bracketed(self._assignments(each.options))};")
         return _block(f"{_VISIBILITIES.get(enum.visibility, '')}enum {enum.name}", lines)
 
     def _service(self, service: ServiceDescriptorProto) -> Iterator[str]:
@@ -205,8 +220,11 @@ class _Printer:
         names = names if self._syntax == "editions" else [quoted(each) for each in names]
         return [f"reserved {', '.join(each)};" for each in (spans, names) if each]
 
+    def _assignments(self, options: Message) -> list[str]:
+        return assignments(options, self._pool, self._hidden)
+
     def _statements(self, options: Message) -> list[str]:
-        return [f"option {each};" for each in assignments(options, self._pool)]
+        return [f"option {each};" for each in self._assignments(options)]
 
     def _sorted(self, items: Iterable[Any], attribute: str) -> list[Any]:
         return sorted(items, key=lambda each: getattr(each, attribute)) if self._normalize else list(items)

@@ -14,7 +14,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
-from grpc_tools import protoc
 
 from streamkeep.schema_formats.model import InvalidSchemaError
 
@@ -53,6 +52,8 @@ def compile_text(text: str, imports: Iterable[FileDescriptorProto]) -> FileDescr
 
 def _run(arguments: list[str], errors: Path) -> int:
     """protoc reports errors only on the process's standard error, which is redirected meanwhile."""
+    from grpc_tools import protoc  # Only the server's extra has it, and serializers import this package too.
+
     with _stderr_lock, errors.open("wb") as file:
         original = os.dup(_STDERR)
         try:

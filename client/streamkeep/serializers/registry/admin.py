@@ -5,55 +5,40 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
-from urllib.parse import quote, urlencode
+from typing import Any, TypeVar
+from urllib.parse import quote
 
-import msgspec
+from msgspec.structs import replace
 
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry.client import (
+    LATEST,
     NotRegisteredError,
+    Place,
     RefusedError,
     RegistryClient,
     Schema,
+    TooLargeError,
+    Version,
+    _as,
     _body,
     _number,
-    _schema_of,
     _subject_path,
+    _url,
+    _version_of,
 )
+
+__all__ = ["LATEST", "Config", "Place", "RegistryAdmin", "Version"]
 
 T = TypeVar("T")
 Config = dict[str, Any]
 """A subject's or the registry's settings, named as in a request to change them, such as `compatibility`."""
 
-LATEST = "latest"
 _SHORTEST_PAGE = 100
 """A list with fewer items is taken to be complete. Registries cut long lists short without saying so."""
 _APICURIO_PAGE = 1_000
+_SCHEMAS_PAGE = 1_000
 _NO_SUCH_PATH = (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
-
-
-class Version(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """One version of a subject. `extras` has Confluent's `metadata` and `ruleSet`, if they are set."""
-
-    subject: str
-    version: int
-    id: int
-    schema: Schema
-    deleted: bool = False
-    extras: dict[str, Any] = {}
-
-    @property
-    def place(self) -> Place:
-        return Place(self.subject, self.version)
-
-
-class Place(NamedTuple):
-    subject: str
-    version: int
-
-    def __str__(self) -> str:
-        return f"version {self.version} of '{self.subject}'"
 
 
 class RegistryAdmin(RegistryClient):
@@ -70,26 +55,52 @@ class RegistryAdmin(RegistryClient):
         except NotRegisteredError:
             return []
 
-    def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """Return a subject's versions, oldest first; with `deleted`, also those that are soft-deleted."""
+    def versions(
+        self, subject: str, *, deleted: bool = False, known: Mapping[Place, Version] | None = None
+    ) -> list[Version]:
+        """Return a subject's versions, oldest first; with `deleted`, also those that are soft-deleted. The
+        schemas of those that are `known` are not fetched again.
+        """
         live = set(self.version_numbers(subject))
         numbers = live.union(self.version_numbers(subject, deleted=True)) if deleted else live
-        return [self.version(subject, each, deleted=each not in live) for each in sorted(numbers)]
+        return [
+            replace(found, deleted=each not in live)
+            if (found := (known or {}).get(Place(subject, each)))
+            else self.version(subject, each, deleted=each not in live)
+            for each in sorted(numbers)
+        ]
 
-    def version(self, subject: str, version: int | str = LATEST, *, deleted: bool = False) -> Version:
-        """Return one version. `deleted` must say whether it is soft-deleted."""
-        answer = self._call("GET", _url(f"{_subject_path(subject)}/versions/{version}", deleted=deleted))
-        extras = {name: answer[name] for name in ("metadata", "ruleSet") if answer.get(name)}
-        number, schema_id = _number(answer, "version"), _number(answer, "id")
-        return Version(subject, number, schema_id, _schema_of(answer), deleted, extras)
-
-    def places(self, schema_id: int, *, deleted: bool = False) -> list[Place]:
-        """Return the versions that have the schema with this id."""
-        answer = self._request("GET", _url(f"/schemas/ids/{schema_id}/versions", deleted=deleted))
-        return sorted(
-            _as(Place, [each.get("subject"), each.get("version")])
-            for each in _as(list[dict[str, Any]], answer)
-        )
+    def all_versions(
+        self, *, deleted: bool, latest_only: bool = False, prefix: str = ""
+    ) -> dict[Place, Version]:
+        """Page through the versions of all subjects. Other registries may list only some, or none, and may
+        not say which are deleted.
+        """
+        found: dict[Place, Version] = {}
+        offset, limit = 0, _SCHEMAS_PAGE
+        while True:
+            path = _url(
+                "/schemas", deleted=deleted, latestOnly=latest_only, subjectPrefix=prefix, limit=limit
+            )
+            try:
+                answer = self._request("GET", f"{path}&offset={offset}")
+            except TooLargeError:
+                if (limit := limit // 4) < 2:
+                    raise
+                continue
+            except RefusedError as error:
+                if error.status == HTTPStatus.UNAUTHORIZED:
+                    raise
+                return {}
+            page = [_version_of(each) for each in _as(list[dict[str, Any]], answer)]
+            if offset and (not page or page[0].place not in found):  # A deletion has moved the later ones up.
+                found, offset = {}, 0
+                continue
+            count = len(found)
+            found |= {each.place: each for each in page}
+            if len(page) < min(limit, _SHORTEST_PAGE) or len(found) == count:
+                return found
+            offset += len(page) - 1
 
     def referrers(self, place: Place) -> list[int]:
         """Return the ids of the schemas that refer to a version."""
@@ -110,10 +121,12 @@ class RegistryAdmin(RegistryClient):
         path = _url(f"{_subject_path(subject)}/versions", normalize=normalize)
         return _number(self._call("POST", path, _body(schema)), "id")
 
-    def add_exactly(self, version: Version) -> None:
-        """Register a version under its own number and id, which needs the mode IMPORT."""
+    def add_exactly(self, version: Version) -> str:
+        """Register a version under its own number and id, in the mode IMPORT. Return any warning."""
         body = _body(version.schema, id=version.id, version=version.version, **version.extras)
-        self._call("POST", f"{_subject_path(version.subject)}/versions", body)
+        return str(
+            self._call("POST", f"{_subject_path(version.subject)}/versions", body).get("warning") or ""
+        )
 
     def id_of(self, version: Version) -> int | None:
         """Return the id under which the version's subject has an equivalent schema, or None."""
@@ -138,10 +151,18 @@ class RegistryAdmin(RegistryClient):
 
     def config(self, subject: str | None = None) -> Config:
         """Return the settings that are turned on. A subject that only inherits the registry's has none."""
-        names = {"compatibilityLevel": "compatibility"}
-        return {
-            names.get(name, name): each for name, each in self._setting("config", subject).items() if each
-        }
+        return _config_of(self._setting("config", subject))
+
+    def subjects_settings(self) -> tuple[dict[str, Config], dict[str, str]] | None:
+        """Return all subjects' own configs and modes, or None unless the registry is the built-in one."""
+        try:
+            if (configs := self._call("GET", "/config?subjects=true").get("subjects")) is None:
+                return None
+        except RefusedError:
+            return None
+        modes = _as(dict[str, dict[str, str]], self._call("GET", "/mode?subjects=true").get("subjects"))
+        own = {name: _config_of(each) for name, each in _as(dict[str, Config], configs).items()}
+        return own, {name: each.get("mode", "") for name, each in modes.items()}
 
     def set_config(self, subject: str | None, config: Config) -> None:
         """Change the given settings. Without any, remove all of them."""
@@ -185,17 +206,10 @@ class RegistryAdmin(RegistryClient):
             found |= page
 
 
-def _url(path: str, **options: int) -> str:
-    query = urlencode({name: str(value).lower() for name, value in options.items() if value})
-    return f"{path}?{query}" if query else path
+def _config_of(answer: Mapping[str, Any]) -> Config:
+    names = {"compatibilityLevel": "compatibility"}
+    return {names.get(name, name): each for name, each in answer.items() if each}
 
 
 def _setting_path(kind: str, subject: str | None) -> str:
     return f"/{kind}" if subject is None else f"/{kind}/{quote(subject, safe='')}"
-
-
-def _as(kind: type[T], answer: object) -> T:
-    try:
-        return msgspec.convert(answer, kind)
-    except msgspec.ValidationError as error:
-        raise SchemaRegistryError(f"the schema registry's response is not valid: {error}") from None

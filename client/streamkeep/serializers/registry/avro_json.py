@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Mapping
 from contextlib import suppress
 from decimal import Context, Decimal, Inexact, InvalidOperation
-from io import BytesIO
 from typing import Any
 from uuid import UUID
 
-import fastavro
-
-from streamkeep.datatypes.ticks import DAY_NS, interval_of, moment_of
+from streamkeep.datatypes.ticks import DAY_NS, moment_of
 from streamkeep.serializers.registry.avro import AvroFormat
+from streamkeep.serializers.registry.avro_wire import Codec, Definition, WithoutLogicalTypes, duration_bytes
 from streamkeep.serializers.registry.json_values import MisfitError, binary, floating, misfit, whole
 
 _TIMES = {
@@ -47,19 +44,16 @@ class AvroJson:
 
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
         form = AvroFormat(text, imports)
-        self._named: dict[str, Any] = {}
-        self._schema = fastavro.parse_schema(form._inlined, self._named)
+        definition = Definition(form.type)
+        self._schema, self._named = definition.schema, definition.named
         # Values are converted here, because fastavro would round them and choose a union's branch again.
-        self._stored = fastavro.parse_schema(_without_logical_types(form._inlined))
-        self._is_raw = form._is_raw
+        self._stored = Codec(WithoutLogicalTypes(form.type))
+        self._is_raw = form.is_raw
 
     def encode(self, value: Any) -> bytes:
         """Encode parsed JSON whose fractions are Decimals. Raises ValueError with the path of a misfit."""
-        stored, out = self._convert(value, self._schema, "$"), BytesIO()
-        if self._is_raw:
-            return bytes(stored)
-        fastavro.schemaless_writer(out, self._stored, stored)
-        return out.getvalue()
+        stored = self._convert(value, self._schema, "$")
+        return bytes(stored) if self._is_raw else self._stored.write(stored)
 
     def _definition(self, schema: Any) -> Any:
         return self._named.get(schema, {"type": schema}) if isinstance(schema, str) else schema
@@ -96,7 +90,12 @@ class AvroJson:
         return record
 
     def _union(self, value: Any, branches: list[Any], path: str) -> tuple[str, Any]:
-        """Return a branch's name and the value for it. `{"NAME": ...}` chooses a branch that is a record."""
+        """Return a branch's name and the value for it. `{"NAME": ...}` chooses a record or the map."""
+        objects = {_name(each): each for each in branches if each["type"] in (*_RECORDS, "map")}
+        if isinstance(value, dict) and len(value) == 1 and (name := next(iter(value))) in objects:
+            with suppress(MisfitError):
+                if len(objects) > 1 and not any(name in _field_names(each) for each in objects.values()):
+                    return name, self._convert(value[name], objects[name], path)
         fitting, failures = [], []
         for branch in sorted(branches, key=_preference):
             try:
@@ -147,6 +146,10 @@ def _name(schema: Any) -> str:
     return str(schema["name"] if schema["type"] in (*_RECORDS, "enum", "fixed") else schema["type"])
 
 
+def _field_names(schema: Any) -> list[str]:
+    return [each["name"] for each in schema.get("fields", ())]
+
+
 def _preference(schema: Any) -> int:
     return 2 if schema["type"] in ("bytes", "fixed") else _PREFERENCE.get(schema["type"], 0)
 
@@ -192,9 +195,8 @@ def _bytes(value: Any, schema: Any, path: str) -> bytes:
     if logical == "decimal":
         return _decimal(value, schema, path)
     if logical == "duration" and size == 12:
-        if (parts := interval_of(value)) and not parts[2] % 10**6:
-            with suppress(struct.error):
-                return struct.pack("<III", parts[0], parts[1], parts[2] // 10**6)
+        if isinstance(stored := duration_bytes(value), bytes):
+            return stored
         raise misfit(path, value, "a duration such as P1M2DT3.5S, in whole milliseconds")
     if logical == "uuid" and size == 16 and isinstance(value, str) and "-" in value:
         return _uuid(value, path)
@@ -213,13 +215,3 @@ def _decimal(value: Any, schema: Any, path: str) -> bytes:
     raise misfit(
         path, value, f"a number with up to {precision - scale} digits before the point, {scale} after"
     )
-
-
-def _without_logical_types(schema: Any) -> Any:
-    if isinstance(schema, list):
-        return list(map(_without_logical_types, schema))
-    if not isinstance(schema, dict):
-        return schema
-    nested = ("type", "items", "values", "fields")
-    kept = {key: each for key, each in schema.items() if key not in ("logicalType", "default")}
-    return {key: _without_logical_types(each) if key in nested else each for key, each in kept.items()}

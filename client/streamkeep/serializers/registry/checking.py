@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from io import BytesIO
 from typing import Any
 
-import fastavro
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
+
+from streamkeep.serializers.registry.avro import AvroFormat
+from streamkeep.serializers.registry.avro_wire import Definition
 
 _INTS = range(-(2**31), 2**31)
 _LONGS = range(-(2**63), 2**63)
@@ -21,13 +22,13 @@ class AvroChecker:
     """Checks the ranges of numbers, booleans and indexes. fastavro takes the index -1 for the last symbol."""
 
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
-        self._named: dict[str, Any] = {}
-        for each in (*imports.values(), text):
-            self._schema = fastavro.parse_schema(json.loads(each), self._named)
+        form = AvroFormat(text, imports)
+        definition = Definition(form.type, is_anonymous=True)
+        self._schema, self._named, self._is_raw = definition.schema, definition.named, form.is_raw
 
     def check(self, payload: bytes) -> None:
         """Raise ValueError if a value that could be decoded is not valid."""
-        if self._schema not in ("bytes", {"type": "bytes"}):  # Such a value is written without a length.
+        if not self._is_raw:
             self._check(self._schema, BytesIO(payload))
 
     def _check(self, schema: Any, source: BytesIO) -> None:

@@ -9,14 +9,15 @@ from __future__ import annotations
 import json
 import ssl
 from base64 import b64encode
-from collections.abc import Mapping
-from contextlib import closing
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from os import PathLike
-from typing import Any, NamedTuple
-from urllib.parse import SplitResult, quote, urlsplit
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import SplitResult, quote, urlencode, urlsplit
 
+import msgspec
 import tenacity
 
 from streamkeep.serializers import SchemaRegistryError, SchemaRegistryUnavailableError
@@ -25,6 +26,9 @@ from streamkeep_common.limits import MIB
 
 ATTEMPT_TIMEOUT_S = 10.0
 MAX_RESPONSE_BYTES = 16 * MIB
+LATEST = "latest"
+
+T = TypeVar("T")
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 _NOT_FOUND_CODES = range(40_400, 40_500)
@@ -47,6 +51,10 @@ class NotRegisteredError(RefusedError):
     advice = "Register the schema first, or check the subject's name."
 
 
+class TooLargeError(SchemaRegistryError):
+    """The registry's answer has more than MAX_RESPONSE_BYTES."""
+
+
 class Reference(NamedTuple):
     """A schema's reference to another registered schema, which it imports as `name`."""
 
@@ -61,6 +69,29 @@ class Schema(NamedTuple):
     type: str
     text: str
     references: tuple[Reference, ...] = ()
+
+
+class Version(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """One version of a subject. `extras` has Confluent's `metadata` and `ruleSet`, if they are set."""
+
+    subject: str
+    version: int
+    id: int
+    schema: Schema
+    deleted: bool = False
+    extras: dict[str, Any] = {}
+
+    @property
+    def place(self) -> Place:
+        return Place(self.subject, self.version)
+
+
+class Place(NamedTuple):
+    subject: str
+    version: int
+
+    def __str__(self) -> str:
+        return f"version {self.version} of '{self.subject}'"
 
 
 class RegistryClient:
@@ -84,6 +115,7 @@ class RegistryClient:
             raise ValueError(f"timeout_ms must be positive, not {timeout_ms}")
         self._addresses = [_parse_url(each.strip()) for each in url.split(",")]
         self._preferred = 0
+        self._idle: dict[int, list[HTTPConnection]] | None = None
         self._headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "Content-Type": _MEDIA_TYPE}
         self._headers |= _authorization(user, password, token)
         self._timeout_s = timeout_ms / 1_000
@@ -95,6 +127,19 @@ class RegistryClient:
         self.last_outage = ""
         """Why the latest attempt got no usable answer, or "" if it got one."""
 
+    @contextmanager
+    def reusing_connections(self) -> Iterator[None]:
+        """Keep connections open between the requests of the block."""
+        idle: dict[int, list[HTTPConnection]] = {index: [] for index in range(len(self._addresses))}
+        self._idle = idle
+        try:
+            yield
+        finally:
+            self._idle = None
+            for connections in idle.values():
+                while connections:
+                    connections.pop().close()
+
     def ping(self) -> None:
         """Check that a registry answers at the URL, and accepts the credentials."""
         self._request("GET", "/schemas/types")
@@ -103,17 +148,32 @@ class RegistryClient:
         """Return the schema with this id. With `serialized`, a Protobuf schema is returned as a serialized
         FileDescriptorProto instead of .proto text.
         """
-        return _schema_of(self._call("GET", f"/schemas/ids/{schema_id}{_format(serialized=serialized)}"))
+        return _schema_of(
+            self._call("GET", _url(f"/schemas/ids/{schema_id}", format="serialized" * serialized))
+        )
 
     def by_reference(self, reference: Reference, *, serialized: bool = False) -> Schema:
-        """Return the schema that another schema refers to."""
+        """Return the schema that another schema refers to, even if it is soft-deleted."""
         path = f"{_subject_path(reference.subject)}/versions/{reference.version}"
-        return _schema_of(self._call("GET", path + _format(serialized=serialized)))
+        return _schema_of(self._call("GET", _url(path, deleted=True, format="serialized" * serialized)))
 
     def latest(self, subject: str) -> tuple[int, Schema]:
         """Return the id and the schema of the subject's latest version."""
         answer = self._call("GET", f"{_subject_path(subject)}/versions/latest")
         return _number(answer, "id"), _schema_of(answer)
+
+    def version(self, subject: str, version: int | str = LATEST, *, deleted: bool = False) -> Version:
+        """Return one version. `deleted` must say whether it is soft-deleted."""
+        answer = self._call("GET", _url(f"{_subject_path(subject)}/versions/{version}", deleted=deleted))
+        return _version_of({**answer, "subject": subject, "deleted": deleted})
+
+    def places(self, schema_id: int, *, deleted: bool = False) -> list[Place]:
+        """Return the versions that have the schema with this id."""
+        answer = self._request("GET", _url(f"/schemas/ids/{schema_id}/versions", deleted=deleted))
+        return sorted(
+            _as(Place, [each.get("subject"), each.get("version")])
+            for each in _as(list[dict[str, Any]], answer)
+        )
 
     def register(self, subject: str, schema: Schema) -> int:
         """Add the schema to the subject unless the subject already has it, and return the schema's id."""
@@ -142,12 +202,7 @@ class RegistryClient:
         address = self._addresses[index]
         where = f"the schema registry at {address.geturl()}"
         try:
-            with closing(self._connect(address)) as connection:
-                connection.request(method, address.path.rstrip("/") + path, body, self._headers)
-                with connection.getresponse() as response:
-                    data = response.read(MAX_RESPONSE_BYTES)
-                    if len(data) < MAX_RESPONSE_BYTES and response.length:
-                        raise HTTPException("the response was cut short")
+            response, data = self._exchange(index, method, address.path.rstrip("/") + path, body)
         except ssl.SSLCertVerificationError as error:
             raise SchemaRegistryError(f"{where} is not trusted: {error.verify_message}") from error
         except (OSError, HTTPException) as error:
@@ -157,6 +212,10 @@ class RegistryClient:
                 ) from error
             problem = f"cannot be reached: {error}"
         else:
+            if len(data) >= MAX_RESPONSE_BYTES:
+                raise TooLargeError(
+                    f"{where} answered {method} {path} with over {MAX_RESPONSE_BYTES:,} bytes"
+                )
             answer = _parse_answer(data)
             if (
                 response.status < HTTPStatus.INTERNAL_SERVER_ERROR
@@ -168,6 +227,30 @@ class RegistryClient:
         self._preferred = (index + 1) % len(self._addresses)
         self.last_outage = outage = f"{where} {problem}"
         raise SchemaRegistryUnavailableError(outage)
+
+    def _exchange(self, index: int, method: str, path: str, body: bytes | None) -> tuple[HTTPResponse, bytes]:
+        idle, connection = None if self._idle is None else self._idle[index], None
+        with suppress(IndexError):
+            connection = (idle or []).pop()
+        is_reused, connection = connection is not None, connection or self._connect(self._addresses[index])
+        try:
+            connection.request(method, path, body, self._headers)
+            with connection.getresponse() as response:
+                data = response.read(MAX_RESPONSE_BYTES)
+                if len(data) < MAX_RESPONSE_BYTES and response.length:
+                    raise HTTPException("the response was cut short")
+        except BaseException as error:
+            connection.close()
+            if is_reused and isinstance(
+                error, ConnectionError | ssl.SSLEOFError
+            ):  # It was idle for too long.
+                return self._exchange(index, method, path, body)
+            raise
+        if idle is None or self._idle is None or len(data) >= MAX_RESPONSE_BYTES:
+            connection.close()
+        else:
+            idle.append(connection)
+        return response, data
 
     def _connect(self, address: SplitResult) -> HTTPConnection:
         timeout_s = min(ATTEMPT_TIMEOUT_S, self._timeout_s)
@@ -211,8 +294,16 @@ def _subject_path(subject: str) -> str:
     return f"/subjects/{quote(subject, safe='')}"
 
 
-def _format(*, serialized: bool) -> str:
-    return "?format=serialized" if serialized else ""
+def _url(path: str, **options: int | str) -> str:
+    query = urlencode({name: "true" if value is True else value for name, value in options.items() if value})
+    return f"{path}?{query}" if query else path
+
+
+def _as(kind: type[T], answer: object) -> T:
+    try:
+        return msgspec.convert(answer, kind)
+    except msgspec.ValidationError as error:
+        raise SchemaRegistryError(f"the schema registry's response is not valid: {error}") from None
 
 
 def _body(schema: Schema, **more: object) -> bytes:
@@ -268,6 +359,12 @@ def _schema_of(answer: Mapping[str, Any]) -> Schema:
         return Schema(str(answer.get("schemaType") or "AVRO"), str(answer["schema"]), references)
     except (KeyError, TypeError, ValueError):
         raise SchemaRegistryError("the schema registry's response has no valid schema") from None
+
+
+def _version_of(answer: Mapping[str, Any]) -> Version:
+    extras = {name: answer[name] for name in ("metadata", "ruleSet") if answer.get(name)}
+    place = _as(str, answer.get("subject")), _number(answer, "version")
+    return Version(*place, _number(answer, "id"), _schema_of(answer), bool(answer.get("deleted")), extras)
 
 
 def _warn_once(state: tenacity.RetryCallState) -> None:

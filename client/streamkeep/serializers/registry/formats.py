@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from base64 import b64decode
 from collections.abc import Mapping
@@ -18,6 +17,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
+from streamkeep.schema_formats import Schema
 from streamkeep.serializers import JSON, SchemaRegistryError
 from streamkeep.serializers.protobuf import ProtobufSerializer
 
@@ -50,31 +50,29 @@ class JsonFormat:
     never downloads anything.
     """
 
-    def __init__(self, text: str, imports: Mapping[str, str]) -> None:
-        from jsonschema.validators import Draft7Validator, validator_for
-        from referencing import Registry, Resource
+    def __init__(self, text: str, imports: Mapping[str, str], *, is_new: bool = False) -> None:
         from referencing.exceptions import Unresolvable
-        from referencing.jsonschema import DRAFT7
 
-        schema = json.loads(text)
-        resources = [
-            (name, Resource.from_contents(json.loads(each), DRAFT7)) for name, each in imports.items()
-        ]
-        validator = validator_for(schema, Draft7Validator)
-        validator.check_schema(schema)
-        self._validator = validator(schema, registry=Registry().with_resources(resources))
+        from streamkeep.schema_formats.json_schema.validation import Validator
+
+        self._validator = Validator(Schema("JSON", text, tuple(imports.items()), is_new))
         self._unresolvable = Unresolvable
 
     def encode(self, value: Any) -> bytes:
         payload = JSON.encode(value)
         try:
-            for error in self._validator.iter_errors(JSON.decode(payload)):
+            for error in self._validator.errors(JSON.decode(payload)):
                 raise ValueError(f"{error.json_path}: {error.message}")
         except self._unresolvable as error:
             raise SchemaRegistryError(
                 f"the JSON Schema refers to {error.ref!r}, which is not among its registered references",
                 advice="Register the schema with its references, and pass only the subject.",
             ) from None
+        except (re.error, AttributeError, TypeError) as error:  # jsonschema trusts a schema's keywords.
+            raise SchemaRegistryError(
+                f"the JSON Schema cannot be used to validate values: {error}",
+                advice="Register a version without that pattern or keyword.",
+            ) from error
         return payload
 
 
@@ -122,6 +120,11 @@ class DescriptorFormat:
             descriptor = nested[candidates[index].name]
             candidates, nested = candidates[index].nested_type, descriptor.nested_types_by_name
         return ProtobufSerializer(GetMessageClass(descriptor)).decode(data)
+
+    def message_named(self, full_name: str) -> Descriptor | None:
+        with suppress(KeyError):
+            return self._pool.FindMessageTypeByName(full_name)
+        return None
 
     def _add(self, name: str, proto: FileDescriptorProto) -> Any:
         """Add a Protobuf file to the descriptor pool, ignoring imports that are unavailable."""

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from google.protobuf.message import Message
 
+from streamkeep.datatypes.branches import with_names
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
 from streamkeep.datatypes.values import compact, with_quoted_floats
@@ -47,10 +48,10 @@ class JsonReader(RegistrySerializer):
     def to_json(self, data: bytes) -> tuple[ColumnType, bytes]:
         """Return a value's column type, and the value as JSON from which that type loses nothing."""
         reader = self._reader(data)
-        if reader.is_json and reader.column_type is not None:
-            return reader.column_type, compact(data[PREFIX_BYTES:])
-        column_type, value = self.decode_typed(data)
-        text = _encode(value)
+        if reader.json_type is not None:
+            return reader.json_type, compact(data[PREFIX_BYTES:])
+        column_type, value = reader.typed(data[PREFIX_BYTES:])
+        text = _encode(value := with_names(value))
         return column_type, _encode(with_quoted_floats(value)) if b"null" in text else text
 
     def validate(self, data: bytes) -> None:

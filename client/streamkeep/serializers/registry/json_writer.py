@@ -10,6 +10,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from streamkeep.schema_formats.avro.parsing import load_json
 from streamkeep.serializers.registry.avro_json import AvroJson
 from streamkeep.serializers.registry.client import NotRegisteredError, Schema
 from streamkeep.serializers.registry.formats import DescriptorFormat, JsonFormat
@@ -91,7 +92,7 @@ class JsonWriter(RegistrySerializer):
 
 
 def _name_of(schema: Schema) -> str:
-    parsed = json.loads(schema.text)
+    parsed = load_json(schema.text, is_strict=False)
     return (
         str(parsed.get("name" if schema.type == "AVRO" else "title", "")) if isinstance(parsed, dict) else ""
     )

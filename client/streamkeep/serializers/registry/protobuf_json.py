@@ -17,8 +17,9 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.json_format import ParseDict, ParseError
 from google.protobuf.message import EncodeError
 from google.protobuf.message_factory import GetMessageClass
+from google.protobuf.wrappers_pb2 import BytesValue
 
-from streamkeep.datatypes.messages import CONFLUENT_DECIMAL
+from streamkeep.datatypes.messages import CONFLUENT_DECIMAL, OpenPool, convert_unknown_anys
 from streamkeep.serializers.registry.formats import DescriptorFormat, MessageFormat
 from streamkeep.serializers.registry.json_values import MisfitError, binary, floating, misfit, whole
 
@@ -54,9 +55,10 @@ class ProtobufJson:
     def encode(self, value: Any) -> bytes:
         """Encode parsed JSON whose fractions are Decimals. Raises ValueError."""
         descriptor = self._class.DESCRIPTOR
-        pool: Any = descriptor.file.pool
+        pool: Any = OpenPool(descriptor.file.pool)
         try:
             message = ParseDict(_message(value, descriptor, "$"), self._class(), descriptor_pool=pool)
+            convert_unknown_anys(message, lambda data: BytesValue.FromString(data).value)
             return self._format.encode(message)
         except (ParseError, EncodeError) as error:
             raise ValueError(str(error).splitlines()[0]) from None
@@ -169,7 +171,11 @@ def _any(value: dict[str, Any], descriptor: Any, path: str) -> dict[str, Any]:
     with suppress(KeyError):
         packed = descriptor.file.pool.FindMessageTypeByName(str(url).rpartition("/")[2])
     if packed is None:
-        raise misfit(f"{path}.@type", url, "a type that the schema has or imports")
+        if not isinstance(url, str) or fields.keys() != {"value"}:
+            raise misfit(
+                f"{path}.@type", url, 'a type that the schema has or imports, or a "value" in base64'
+            )
+        return {"@type": url, "value": b64encode(binary(fields["value"], f"{path}.value")).decode()}
     if packed.file.package != "google.protobuf" or packed.name == "Empty":
         return {"@type": url, **_fields(fields, packed, path)}
     if fields.keys() != {"value"}:

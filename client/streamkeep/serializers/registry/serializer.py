@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from os import PathLike
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, Self
 
 from google.protobuf.message import Message
 
+from streamkeep.datatypes.branches import with_branch_fields, with_names
 from streamkeep.datatypes.declarations import ColumnType
-from streamkeep.datatypes.messages import message_json, typed_message
+from streamkeep.datatypes.messages import message_json
 from streamkeep.datatypes.schemas import json_schema_type
 from streamkeep.datatypes.values import compact, decode_leniently, encode_decoded
 from streamkeep.serializers import JSON, SchemaRegistryError, SchemaRegistryUnavailableError
@@ -29,6 +30,7 @@ from streamkeep.serializers.registry.formats import (
     MessageFormat,
     parse_descriptor,
 )
+from streamkeep.serializers.registry.history import History, Reader, own_reader
 from streamkeep_common.seams.real.clock import RealClock
 
 PREFIX_BYTES: Final = 5
@@ -54,14 +56,6 @@ _MAX_FALSE_IDS: Final = 8
 class _Writer(NamedTuple):
     prefix: bytes
     encode: Callable[[Any], bytes]
-
-
-class _Reader(NamedTuple):
-    """How to read the data of one schema. A Protobuf schema has a type for each message, and none here."""
-
-    decode: Callable[[bytes], Any]
-    column_type: ColumnType | None
-    is_json: bool = False
 
 
 class _Lookup(threading.Thread):
@@ -98,6 +92,8 @@ class RegistrySerializer:
     and Protobuf to messages. An Avro `schema` is also the reader's schema, and a Protobuf class the result's
     class. A failure of the registry raises SchemaRegistryError and never skips a record. Instances are
     thread-safe, and clients may share them.
+
+    A value that was read from an Avro union remembers its branch, and is written to that branch again.
     """
 
     name = "a registered schema"
@@ -129,7 +125,9 @@ class RegistrySerializer:
         self._given = schema if isinstance(schema, str | type | None) else json.dumps(schema)
         self._format = _given_format(self._given, schema_type)
         self._writer: _Writer | None = None
-        self._decoders: dict[int, _Reader] = {}
+        self._decoders: dict[int, Reader] = {}
+        self._history: History | None = None
+        self._history_lock = threading.Lock()
         self._missing_since_s: dict[int, float] = {}
         self._lookups: dict[int, _Lookup] = {}
         self._lookups_lock = threading.Lock()
@@ -157,20 +155,33 @@ class RegistrySerializer:
 
     def decode_typed(self, data: bytes) -> tuple[ColumnType, Any]:
         """Return a value's column type and the value, with all its digits. Tables read values this way."""
-        reader = self._reader(data)
-        value = (decode_leniently if reader.is_json else reader.decode)(data[PREFIX_BYTES:])
-        return typed_message(value) if reader.column_type is None else (reader.column_type, value)
+        column_type, value = self._reader(data).typed(data[PREFIX_BYTES:])
+        return column_type, with_branch_fields(value)
 
-    def _reader(self, data: bytes) -> _Reader:
+    def _following(self, topic: str, part: str, warn: Callable[[str], None]) -> Self:
+        """Return a serializer that reads a topic's keys or values, as `part` says, with the names and the
+        defaults of their subject's newest version. One that has a reader's schema keeps to that.
+        """
+        if self._format is not None:
+            return self
+        follower = object.__new__(type(self))  # `copy` would use `__reduce__`, which calls the constructor.
+        vars(follower).update(vars(self))
+        follower._decoders, follower._lookups, follower._awaited_ids = {}, {}, set()
+        follower._history = History(self._client, topic, part, warn)
+        return follower
+
+    def _reader(self, data: bytes) -> Reader:
         if not (schema_id := _schema_id(data)):
             raise ValueError("the data does not start with a zero byte and a schema id")
         if isinstance(self._format, MessageFormat):
-            return _Reader(self._format.decode, None)
-        if schema_id not in self._decoders and not self._is_missing(schema_id, within_s=2 * MISSING_ID_S):
-            self._load_decoder(schema_id)
-        if schema_id not in self._decoders:
+            return own_reader(self._format)
+        if reader := self._decoders.get(schema_id):
+            return reader
+        if self._is_missing(schema_id, within_s=2 * MISSING_ID_S) or not (
+            reader := self._load_decoder(schema_id)
+        ):
             raise ValueError(f"the registry has no schema with id {schema_id}")
-        return self._decoders[schema_id]
+        return reader
 
     def can_decode(self, values: Iterable[bytes | None]) -> bool:
         """Return whether `decode` can handle these values without calling the registry."""
@@ -226,7 +237,7 @@ class RegistrySerializer:
         since_s = self._missing_since_s.get(schema_id)
         return since_s is not None and self._now_s() - since_s < within_s
 
-    def _load_decoder(self, schema_id: int) -> None:
+    def _load_decoder(self, schema_id: int) -> Reader | None:
         """Fetch a schema and cache its decoder, or record that the registry does not have the schema."""
         fetch = partial(self._client.by_id, schema_id)
         for wait_s in (0, RECHECK_S):
@@ -238,14 +249,42 @@ class RegistrySerializer:
             if len(self._missing_since_s) >= MAX_MISSING_IDS:
                 self._missing_since_s.clear()
             self._missing_since_s[schema_id] = self._now_s()
-            return
+            return None
         if schema.type == "JSON":
-            self._decoders[schema_id] = _Reader(JSON.decode, json_schema_type(schema.text), is_json=True)
-            return
+            column_type = json_schema_type(schema.text)
+            reader = Reader(
+                JSON.decode, lambda payload: (column_type, decode_leniently(payload)), column_type
+            )
+        elif self._history is None:
+            reader = own_reader(self._compile_for_reading(schema_id, schema))
+        else:
+            with self._history_lock:
+                reader = self._follow(self._history, schema_id, schema)
+                self._decoders[schema_id] = reader
+            return reader
+        self._decoders[schema_id] = reader
+        return reader
+
+    def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
+        own, known, newest = self._compile_for_reading(schema_id, schema), dict(history.newest), None
+        try:
+            if (version := history.newer_than(schema_id)) and version.schema.type == schema.type:
+                newest = self._compile_for_reading(
+                    version.id, _readable(partial(self._client.by_id, version.id))
+                )
+        except SchemaRegistryUnavailableError:
+            raise
+        except SchemaRegistryError as error:
+            history.warn(schema_id, error.message)
+        finally:
+            if any(history.newest[subject].id != each.id for subject, each in known.items()):
+                self._decoders = {}  # They lead to a version that is no longer the newest.
+        return history.reader(schema_id, own, newest)
+
+    def _compile_for_reading(self, schema_id: int, schema: Schema) -> Any:
         reader = self._format if isinstance(self._format, AvroFormat) else None
         make: dict[str, Any] = {"AVRO": partial(AvroFormat, reader=reader), "PROTOBUF": DescriptorFormat}
-        compiled = self._compile(schema_id, schema, make)
-        self._decoders[schema_id] = _Reader(compiled.decode, getattr(compiled, "column_type", None))
+        return self._compile(schema_id, schema, make)
 
     def _compile(self, schema_id: int, schema: Schema, formats: Mapping[str, Callable[..., Any]]) -> Any:
         """Fetch the schemas that a registered schema imports, and return an object that encodes or decodes
@@ -317,6 +356,7 @@ class JsonView:
     """A serializer for tools that show any topic. It turns the values that `registry` can decode into JSON.
 
     All other bytes pass through unchanged. Binary fields become base64, and times become RFC 3339 strings.
+    A record that another branch of its Avro union could be taken for becomes `{"NAME": {...}}`.
 
     Other data may start like a schema id, as Java's 8-byte integers do. So once the registry has reported
     several ids of data of one length as unknown, such data is for a minute decoded only with known schemas.
@@ -326,6 +366,7 @@ class JsonView:
 
     def __init__(self, registry: RegistrySerializer) -> None:
         self._registry = registry
+        self._shown = with_names
         self._false_ids: dict[int, set[int]] = {}
         """The ids that the registry does not have, by the length of the data that seemed to name them."""
 
@@ -341,6 +382,12 @@ class JsonView:
     def for_keys(self) -> JsonView:
         """Return a view with the same schemas, so that keys that name no schema do not hold back values."""
         return JsonView(self._registry)
+
+    def _following(self, topic: str, part: str, warn: Callable[[str], None]) -> JsonView:
+        """Return the view from which a table takes its fields."""
+        view = JsonView(self._registry._following(topic, part, warn))
+        view._shown = with_branch_fields
+        return view
 
     def can_decode(self, values: Iterable[bytes | None]) -> bool:
         """Return whether `decode` can handle these values without calling the registry."""
@@ -363,10 +410,10 @@ class JsonView:
             return data
         try:
             reader, payload = self._registry._reader(data), data[PREFIX_BYTES:]
-            if reader.is_json:
+            if reader.json_type is not None:
                 return compact(payload)
             value = reader.decode(payload)
-            return encode_decoded(message_json(value) if isinstance(value, Message) else value)
+            return encode_decoded(message_json(value) if isinstance(value, Message) else self._shown(value))
         except (ValueError, TypeError):
             self._note_if_false(data)
             return data
@@ -434,7 +481,7 @@ def _given_format(
             raise TypeError(f"{schema.__name__} is not a generated Protobuf message class")
         return MessageFormat(schema)
     try:
-        return AvroFormat(schema, {}) if kind == "AVRO" else JsonFormat(schema, {})
+        return AvroFormat(schema, {}) if kind == "AVRO" else JsonFormat(schema, {}, is_new=True)
     except Exception as error:  # Each library has its own errors.
         hint = '; pass schema_type="JSON" for a JSON Schema' if kind == "AVRO" else ""
         reason = (str(error) or type(error).__name__).splitlines()[0]

@@ -1,0 +1,202 @@
+"""Converts what fastavro has read with the writer's schema to a reader's, by Avro's rules. No I/O.
+
+The rules are those by which the registry judges compatibility. fastavro's own take the first branch of a
+union that could hold a value, and do not tell which one that was.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any, NoReturn
+
+from streamkeep.schema_formats.avro.resolution import reading_branch
+from streamkeep.schema_formats.avro.types import Field, Type, allows
+from streamkeep.serializers.registry.avro_unions import marker
+from streamkeep.serializers.registry.avro_wire import is_mixed, logical_value
+
+Convert = Callable[[Any], Any]
+
+_PROMOTE: dict[tuple[str, str], Convert] = {
+    ("string", "bytes"): str.encode,
+    ("bytes", "string"): bytes.decode,
+    **{(integer, fraction): float for integer in ("int", "long") for fraction in ("float", "double")},
+}
+_ROUNDING = {("int", "float"), ("long", "float"), ("long", "double")}
+
+
+def with_mixed_unions(root: Type) -> set[Type]:
+    """Return the parts of a type that are mixed unions, or contain one."""
+    holders, parts = defaultdict(list), [root]
+    for each in parts:
+        for part in (*each.members, *(field.type for field in each.fields.values())):
+            if part not in holders and part is not root:
+                parts.append(part)
+            holders[part].append(each)
+    found, pending = set(), list(filter(is_mixed, parts))
+    while pending:
+        if (each := pending.pop()) not in found:
+            found.add(each)
+            pending += holders[each]
+    return found
+
+
+def unchanged(value: Any) -> Any:
+    return value
+
+
+class Resolver:
+    """Builds the functions that convert values. They raise ValueError for one that cannot be resolved.
+
+    `mixed` has the writer's types that contain a mixed union, whose values are in the form of `ForReading`.
+    """
+
+    def __init__(self, mixed: set[Type]) -> None:
+        self._mixed = mixed
+        self._records: dict[tuple[Type, Type], Convert] = {}
+
+    def converter(self, writer: Type, reader: Type) -> Convert:
+        if writer is reader and writer not in self._mixed:
+            return unchanged
+        if writer.kind == "union":
+            return self._union(writer, reader)
+        if (chosen := reading_branch(reader, writer)) is None:
+            return partial(_refuse, f"the reader's type {reader} cannot read the writer's {writer}")
+        if chosen is not reader:
+            convert, mark = self.converter(writer, chosen), marker(reader, chosen)
+            return convert if mark is None else lambda value: mark(convert(value))
+        if writer.kind == "record":
+            return self._records.get((writer, reader)) or self._record(writer, reader)
+        return self._container(writer, reader) if writer.members else _scalar(writer, reader)
+
+    def _union(self, writer: Type, reader: Type) -> Convert:
+        converters = [self.converter(each, reader) for each in writer.members]
+        nulls = [convert for convert, it in zip(converters, writer.members, strict=True) if it.kind == "null"]
+        by_index = {str(index): each for index, each in enumerate(converters)}
+        others = [each for each, it in zip(converters, writer.members, strict=True) if it.kind != "null"]
+
+        def unwrap(value: dict[str, Any]) -> Any:
+            ((index, item),) = value.items()
+            return by_index[index](item)
+
+        if len(others) < 2 and all(each is unchanged for each in converters):
+            return unchanged
+        convert = others[0] if len(others) == 1 else unwrap
+        return lambda value: nulls[0](None) if value is None else convert(value)
+
+    def _container(self, writer: Type, reader: Type) -> Convert:
+        if (item := self.converter(writer.members[0], reader.members[0])) is unchanged:
+            return unchanged
+        if writer.kind == "array":
+            return lambda value: list(map(item, value))
+        return lambda value: {key: item(each) for key, each in value.items()}
+
+    def _record(self, writer: Type, reader: Type) -> Convert:
+        kept: list[tuple[str, str, Convert]] = []
+        added: list[Field] = []
+
+        def convert(value: dict[str, Any]) -> dict[str, Any]:
+            record = {name: item(value[written]) for written, name, item in kept}
+            for each in added:
+                record[each.name] = _default(each.attributes["default"], each.type)
+            return record
+
+        targets = _targets(writer, reader)
+        taken = {each.name for each in targets.values()}
+        added += [each for each in reader.fields.values() if each.name not in taken]
+        # Older registries have accepted the default null for any type.
+        lacking = [
+            it for it in added if not it.has_valid_default and it.attributes.get("default", 0) is not None
+        ]
+        if lacking:
+            return partial(
+                _refuse, f"the reader's field {lacking[0].name} has no default, and the writer lacks it"
+            )
+        self._records[writer, reader] = convert
+        kept += [
+            (name, it.name, self.converter(writer.fields[name].type, it.type)) for name, it in targets.items()
+        ]
+        is_same = not added and list(writer.fields) == [name for _, name, item in kept if item is unchanged]
+        self._records[writer, reader] = unchanged if is_same else convert
+        return self._records[writer, reader]
+
+
+def widened(writer: Type, newest: Type, made: dict[tuple[Type, Type], Type] | None = None) -> Type:
+    """Return the type with which old values lose nothing: `newest`, but with the fields that it has dropped,
+    and with the writer's type for a number that it would round or give another meaning.
+    """
+    made = {} if made is None else made
+    written = writer.members if writer.kind == "union" else [writer]
+    if newest.kind == "union" or writer.kind == "union":
+        readers = {reading_branch(newest, each): each for each in written}
+        if newest.kind != "union":
+            return widened(readers[newest], newest, made) if newest in readers else newest
+        members = [widened(readers[it], it, made) if it in readers else it for it in newest.members]
+        return replace(newest, members=members)
+    if reading_branch(newest, writer) is None:
+        return newest
+    if newest.members:
+        return replace(newest, members=[widened(writer.members[0], newest.members[0], made)])
+    if newest.kind != "record":
+        meanings = [(each.logical_type, each.attributes.get("scale", 0)) for each in (writer, newest)]
+        is_kept = meanings[0] != meanings[1] or (writer.kind, newest.kind) in _ROUNDING
+        return replace(writer, name=newest.name, aliases=[writer.name]) if is_kept else newest
+    if (writer, newest) not in made:
+        record, targets = replace(newest, fields=dict(newest.fields)), _targets(writer, newest)
+        made[writer, newest] = record
+        for name, field in writer.fields.items():
+            if target := targets.get(name):
+                record.fields[target.name] = replace(target, type=widened(field.type, target.type, made))
+            else:
+                record.fields[name] = replace(field, aliases=[])
+    return made[writer, newest]
+
+
+def _targets(writer: Type, reader: Type) -> dict[str, Field]:
+    """Return the reader's field for each of the writer's that has one: of the same name, or else by alias."""
+    renamed = [each for each in reader.fields.values() if each.name not in writer.fields]
+    targets = {}
+    for name in writer.fields:
+        if name in reader.fields:
+            targets[name] = reader.fields[name]
+        elif found := next((each for each in renamed if name in each.aliases), None):
+            targets[name] = found
+            renamed.remove(found)
+    return targets
+
+
+def _scalar(writer: Type, reader: Type) -> Convert:
+    if writer.kind == "fixed" and writer.attributes["size"] != reader.attributes["size"]:
+        return partial(_refuse, f"the reader's {reader} has another size than the writer's")
+    if writer.kind != "enum":
+        return unchanged if writer.logical_type else _PROMOTE.get((writer.kind, reader.kind), unchanged)
+    symbols, default = set(reader.attributes["symbols"]), reader.attributes.get("default")
+    if symbols.issuperset(writer.attributes["symbols"]):
+        return unchanged
+    if isinstance(default, str) and default in symbols:
+        return lambda value: value if value in symbols else default
+    return lambda value: value if value in symbols else _refuse(f"the reader's {reader} lacks {value}", value)
+
+
+def _default(given: Any, kind: Type) -> Any:
+    """Return a default, which is in Avro's own JSON form, as a decoded value."""
+    if given is None:
+        return None
+    if kind.kind == "union":
+        branch = next(each for each in kind.members if allows(each, given))
+        return (marker(kind, branch) or unchanged)(_default(given, branch))
+    if kind.kind == "array":
+        return [_default(each, kind.members[0]) for each in given]
+    if kind.kind == "map":
+        return {key: _default(each, kind.members[0]) for key, each in given.items()}
+    if kind.kind == "record":
+        fields = kind.fields.items()
+        return {name: _default(given.get(name, it.attributes.get("default")), it.type) for name, it in fields}
+    stored = given.encode("latin-1") if kind.kind in ("bytes", "fixed") else given
+    return float(given) if kind.kind in ("float", "double") else logical_value(stored, kind)
+
+
+def _refuse(reason: str, _value: Any) -> NoReturn:
+    raise ValueError(reason)

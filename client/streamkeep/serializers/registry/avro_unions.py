@@ -1,0 +1,159 @@
+"""Decides which decoded values must remember their union's branch, and writes them to it again. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import product, starmap
+from typing import Any
+
+from streamkeep.datatypes.branches import Branch, in_branch
+from streamkeep.schema_formats.avro.types import Type
+from streamkeep.serializers.registry.avro_wire import Codec, ForWriting, is_mixed
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
+
+_OBJECTS = ("record", "map")
+_INTEGERS, _FRACTIONS, _TEXTS, _BYTES = (
+    ("int", "long"),
+    ("float", "double"),
+    ("string", "enum"),
+    ("bytes", "fixed"),
+)
+_ALSO_TAKEN_BY = {
+    **dict.fromkeys(_INTEGERS, _INTEGERS + _FRACTIONS),
+    **dict.fromkeys(_TEXTS, _TEXTS),
+    **dict.fromkeys(_BYTES, (*_BYTES, "array")),
+}
+"""The kinds of branches to which fastavro may write a value of each kind."""
+
+
+def branch_name(branch: Type) -> str:
+    return branch.name or branch.kind
+
+
+def marker(union: Type, branch: Type) -> Callable[[Any], Any] | None:
+    """Return the function that makes a value remember its branch, or None if it needs no such memory."""
+    if not is_mixed(union):
+        return None
+    others = [each for each in union.members if each is not branch]
+    if branch.kind in _OBJECTS:
+        rivals = [each for each in others if each.kind in _OBJECTS]
+        has_lookalike = any(_may_fit(branch, it, set()) or _may_fit(it, branch, set()) for it in rivals)
+        mark = partial(in_branch, name=branch_name(branch), has_lookalike=has_lookalike)
+        return mark if rivals or branch.name else None
+    is_taken = any(_takes(each, branch) for each in union.members[: union.members.index(branch)])
+    is_widened = branch.kind == "float" and any(each.kind == "double" for each in others)
+    return partial(in_branch, name=branch_name(branch)) if is_taken or is_widened else None
+
+
+def _takes(earlier: Type, branch: Type) -> bool:
+    parses_text = earlier.logical_type in ("date", "duration") and branch.kind in _TEXTS
+    is_text = branch.logical_type == "duration" and earlier.kind == "string"
+    return parses_text or is_text or earlier.kind in _ALSO_TAKEN_BY.get(branch.kind, ())
+
+
+def _may_fit(shown: Type, other: Type, seen: set[tuple[Type, Type]]) -> bool:
+    """Return whether the JSON of some value of the type `shown` may be a value of `other` too."""
+    if (shown, other) in seen:
+        return True
+    fits = partial(_may_fit, seen=seen | {(shown, other)})
+    if "union" in (shown.kind, other.kind):
+        return any(
+            starmap(fits, product(*(it.members if it.kind == "union" else [it] for it in (shown, other))))
+        )
+    if shown.kind == other.kind == "record":
+        return shown is other or (
+            shown.fields.keys() <= other.fields.keys()
+            and all(
+                fits(shown.fields[name].type, each.type) if name in shown.fields else each.has_valid_default
+                for name, each in other.fields.items()
+            )
+        )
+    if (shown.kind, other.kind) == _OBJECTS:
+        return all(fits(each.type, other.members[0]) for each in shown.fields.values())
+    if shown.kind == other.kind == "enum":
+        return not set(shown.attributes["symbols"]).isdisjoint(other.attributes["symbols"])
+    return not _json_kinds(shown).isdisjoint(_json_kinds(other))
+
+
+def _json_kinds(kind: Type) -> set[str]:
+    if kind.kind in _INTEGERS + _FRACTIONS or kind.logical_type == "decimal":
+        return {"number", "string"} if kind.kind in _INTEGERS and kind.logical_type else {"number"}
+    return {"string" if kind.kind in _TEXTS + _BYTES else "object" if kind.kind in _OBJECTS else kind.kind}
+
+
+class Brancher:
+    """Puts a value's unions into fastavro's notation `(branch, value)`, wherever the choice is not obvious.
+
+    `mixed` has the types that contain a mixed union. A value that remembers a branch which it still fits gets
+    that one. Any other gets fastavro's choice.
+    """
+
+    def __init__(self, mixed: set[Type]) -> None:
+        self._mixed = mixed
+        self._codecs: dict[Type, Codec] = {}
+        self._doubted: set[Type] = set()
+
+    def named(self, value: Any, kind: Type) -> Any:
+        """`value` must be valid."""
+        if kind not in self._mixed or value is None:
+            return value
+        if kind.kind == "union":
+            return self._union(value, kind)
+        if kind.kind == "array":
+            return [self.named(each, kind.members[0]) for each in value]
+        if kind.kind == "map":
+            return {key: self.named(each, kind.members[0]) for key, each in value.items()}
+        fields = kind.fields
+        return {key: self.named(it, fields[key].type) if key in fields else it for key, it in value.items()}
+
+    def _union(self, value: Any, union: Type) -> Any:
+        if isinstance(value, tuple):
+            name, value = value
+            branch = next((each for each in union.members if branch_name(each) == name), None)
+            return name, value if branch is None else self.named(value, branch)
+        if (branch := self._remembered(value, union) or self._usual(value, union)) is None:
+            return value
+        return branch_name(branch), self.named(value, branch)
+
+    def _remembered(self, value: Any, union: Type) -> Type | None:
+        if not isinstance(value, Branch):
+            return None
+        name = value.avro_branch
+        same = [each for each in union.members if branch_name(each) == name]
+        renamed = [each for each in union.members if name in each.aliases]
+        moved = [each for each in union.members if each.name.rpartition(".")[2] == name.rpartition(".")[2]]
+        return next((each for each in same or renamed or moved if self._fits(value, each)), None)
+
+    def _usual(self, value: Any, union: Type) -> Type | None:
+        """Return the branch that fastavro chooses for a list or a dict."""
+        if not isinstance(value, Mapping):
+            is_items = not isinstance(value, str | bytes | bytearray)
+            arrays = [each for each in union.members if each.kind == "array" and is_items]
+            return next((each for each in arrays if self._fits(value, each)), None)
+        fitting = [each for each in union.members if each.kind in _OBJECTS]
+        if len(fitting) > 1:
+            fitting = [each for each in fitting if self._fits(value, each)]
+        if not fitting:
+            return None  # fastavro names the unknown fields.
+        chosen = max(fitting, key=lambda it: (it.kind == "map", len(it.fields.keys() & value.keys())))
+        names = [each.name for each in fitting if each.name]
+        was = value.avro_branch if isinstance(value, Branch) else ""
+        if (len(names) > 1 or (was and is_mixed(union))) and union not in self._doubted:
+            self._doubted.add(union)
+            problem = f"was read as {was}, which it cannot be here" if was else f"fits {' and '.join(names)}"
+            _logger.warning(
+                "an Avro value %s, and is written as %s; to choose a branch, pass (%r, value)",
+                *(problem, branch_name(chosen), branch_name(chosen)),
+            )
+        return chosen
+
+    def _fits(self, value: Any, branch: Type) -> bool:
+        if branch not in self._codecs:
+            self._codecs[branch] = Codec(ForWriting(branch))
+        is_record = branch.kind == "record" and isinstance(value, Mapping)
+        return (not is_record or value.keys() - {"-type"} <= branch.fields.keys()) and self._codecs[
+            branch
+        ].fits(value)

@@ -1,0 +1,122 @@
+"""Reads a topic's records as the newest version of their subject has them, for tables and sinks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
+
+from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.messages import message_json, typed_message
+from streamkeep.schema_formats.avro.resolution import reading_branch
+from streamkeep.serializers.registry.avro import AvroFormat
+from streamkeep.serializers.registry.client import NotRegisteredError, Place, RegistryClient, Version
+from streamkeep.serializers.registry.formats import DescriptorFormat
+from streamkeep.serializers.registry.protobuf_resolving import later_json, later_typed
+
+T = TypeVar("T")
+
+_MAX_SUBJECTS = 20
+
+
+class Reader(NamedTuple):
+    """How to read the data of one schema: as a value, and as a column type and a value of that type."""
+
+    decode: Callable[[bytes], Any]
+    typed: Callable[[bytes], tuple[ColumnType, Any]]
+    json_type: ColumnType | None = None
+    """The type of a JSON Schema, whose data need not be decoded to be shown."""
+
+
+def own_reader(form: Any) -> Reader:
+    """Return the reader of an Avro or a Protobuf format."""
+    if isinstance(form, AvroFormat):
+        return Reader(form.decode, lambda payload: (form.column_type, form.decode(payload)))
+    return Reader(form.decode, lambda payload: typed_message(form.decode(payload)))
+
+
+class History:
+    """Finds the newest version for the schemas of a topic's keys or values, as `part` says.
+
+    `warn` is told once of each schema whose records keep their own form although there is a newer one.
+    """
+
+    def __init__(self, client: RegistryClient, topic: str, part: str, warn: Callable[[str], None]) -> None:
+        self._client = client
+        self._topic, self._part = topic, part
+        self._warn = warn
+        self._warned: set[int] = set()
+        self.newest: dict[str, Version] = {}
+        """By subject. It is fetched again only for a record of a still newer version."""
+
+    def newer_than(self, schema_id: int) -> Version | None:
+        """Return the newest version of the schema's subject, or None if there is no newer one. It blocks."""
+        found = [self._newer(each, schema_id) for each in self._places_of(schema_id)[:_MAX_SUBJECTS]]
+        if len({each and each.id for each in found}) > 1:
+            self.warn(schema_id, f"several subjects have it, and none is {self._topic}-{self._part}")
+            return None
+        return found[0] if found else None
+
+    def _newer(self, place: Place, schema_id: int) -> Version | None:
+        if place.subject not in self.newest or self.newest[place.subject].version < place.version:
+            try:
+                self.newest[place.subject] = self._client.version(place.subject)
+            except NotRegisteredError:  # The subject is deleted.
+                return None
+        newest = self.newest[place.subject]
+        return newest if newest.version > place.version and newest.id != schema_id else None
+
+    def warn(self, schema_id: int, reason: str) -> None:
+        if schema_id not in self._warned:
+            self._warned.add(schema_id)
+            self._warn(
+                f"some {self._part}s of topic {self._topic} are read with their own schema, id {schema_id}, "
+                f"and lack the newest version's renamed and added fields: {reason}"
+            )
+
+    def reader(self, schema_id: int, own: Any, newest: Any) -> Reader:
+        """Return the reader for the data of the format `own`. A Protobuf message is decoded to its JSON."""
+
+        def attempt(resolved: Callable[[bytes], T], plain: Callable[[bytes], T]) -> Callable[[bytes], T]:
+            def read(payload: bytes) -> T:
+                try:
+                    return resolved(payload)
+                except ValueError as error:
+                    value = plain(payload)  # This raises if the data is damaged.
+                    self.warn(schema_id, str(error).removeprefix("invalid Avro data: "))
+                    return value
+
+            return read
+
+        plain = own_reader(own)
+        if (resolved := _resolved_reader(own, newest)) is None:
+            return plain
+        return Reader(attempt(resolved.decode, plain.decode), attempt(resolved.typed, plain.typed))
+
+    def _places_of(self, schema_id: int) -> list[Place]:
+        """Return the schema's last version in each subject that has it, or only in the topic's own."""
+        try:
+            places = list(
+                {each.subject: each for each in self._client.places(schema_id, deleted=True)}.values()
+            )
+        except NotRegisteredError:
+            return []
+        usual = [each for each in places if each.subject == f"{self._topic}-{self._part}"]
+        return usual or [each for each in places if each.subject.startswith(f"{self._topic}-")] or places
+
+
+def _resolved_reader(own: Any, newest: Any) -> Reader | None:
+    """Return None if the newest version is about something else, as in a subject with several types."""
+    if isinstance(own, AvroFormat) and isinstance(newest, AvroFormat):
+        is_related = own.type.kind == "union" or reading_branch(newest.type, own.type)
+        return own_reader(own.following(newest)) if is_related else None
+    if not (isinstance(own, DescriptorFormat) and isinstance(newest, DescriptorFormat)):
+        return None
+
+    def reading(resolve: Callable[[Any, Any], T], keep: Callable[[Any], T]) -> Callable[[bytes], T]:
+        def read(payload: bytes) -> T:
+            later = newest.message_named((message := own.decode(payload)).DESCRIPTOR.full_name)
+            return keep(message) if later is None else resolve(message, later)
+
+        return read
+
+    return Reader(reading(later_json, message_json), reading(later_typed, typed_message))

@@ -1,0 +1,103 @@
+"""Reads a Protobuf message as a later version of its type, which may have renamed, added and dropped fields.
+
+Fields are matched by their numbers. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any
+
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+
+from streamkeep.datatypes.declarations import ColumnType, struct_type
+from streamkeep.datatypes.messages import message_json, typed_message
+from streamkeep.schema_formats.protobuf.comparison import compare_messages
+
+
+def later_json(old: Message, later: Any) -> Any:
+    """Like `message_json`, for the descriptor `later`. Raises ValueError if it cannot be resolved."""
+    return _with_dropped(message_json(_reparsed(old, later)), message_json(old), later, old.DESCRIPTOR)
+
+
+def later_typed(old: Message, later: Any) -> tuple[ColumnType, Any]:
+    """Like `typed_message`, for the descriptor `later`."""
+    (new_type, new_value), (old_type, old_value) = typed_message(_reparsed(old, later)), typed_message(old)
+    value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR)
+    return _cached_type(new_type, old_type, later, old.DESCRIPTOR), value
+
+
+def _reparsed(old: Message, later: Any) -> Message:
+    if problem := _problem(later, old.DESCRIPTOR):
+        raise ValueError(problem)
+    data = old.SerializePartialToString(deterministic=True)
+    try:
+        new = GetMessageClass(later).FromString(data)
+        back = type(old).FromString(new.SerializePartialToString())
+    except DecodeError as error:
+        raise ValueError(str(error)) from None
+    # Protobuf allows a number to become narrower, and then cuts it off. A zero need not be written.
+    if back != old and _set_values(back) != _set_values(old):
+        raise ValueError(f"a value does not fit its field in {later.full_name}")
+    return new
+
+
+def _set_values(value: Any) -> Any:
+    if isinstance(value, Message):
+        return {field.number: _set_values(each) for field, each in value.ListFields() if each}
+    if hasattr(value, "items"):
+        return {key: _set_values(each) for key, each in value.items()}
+    return repr(value) if isinstance(value, str | bytes | int | float) else list(map(_set_values, value))
+
+
+@lru_cache(maxsize=256)
+def _problem(later: Any, earlier: Any) -> str:
+    return next(map(str, compare_messages(later, earlier).problems), "")
+
+
+def _merged(
+    new: dict[str, Any], old: dict[str, Any], later: Any, earlier: Any, merge: Callable[..., Any]
+) -> dict[str, Any]:
+    """Add the fields that `later` has dropped. `merge` does that for the fields that hold messages."""
+    merged = dict(new)
+    for field in earlier.fields:
+        kept = later.fields_by_number.get(field.number)
+        if kept is None and field.name in old:
+            merged.setdefault(field.name, old[field.name])
+            if (
+                namesake := later.fields_by_name.get(field.name)
+            ) and namesake.number not in earlier.fields_by_number:
+                merged[field.name] = old[field.name]
+        elif kept and kept.message_type and kept.name in new and field.name in old:
+            merged[kept.name] = merge(new[kept.name], old[field.name], kept.message_type, field.message_type)
+    return merged
+
+
+def _with_dropped(new: Any, old: Any, later: Any, earlier: Any) -> Any:
+    if later is None or earlier is None or later.file.package == "google.protobuf":
+        return new
+    if isinstance(new, list) and isinstance(old, list):
+        return [_with_dropped(*pair, later, earlier) for pair in zip(new, old, strict=True)]
+    if not (isinstance(new, dict) and isinstance(old, dict)):
+        return new
+    if later.GetOptions().map_entry:
+        items = [each.fields_by_number[2].message_type for each in (later, earlier)]
+        return {key: _with_dropped(each, old.get(key), *items) for key, each in new.items()}
+    return _merged(new, old, later, earlier, _with_dropped)
+
+
+def _type_with_dropped(new: ColumnType, old: ColumnType, later: Any, earlier: Any) -> ColumnType:
+    if later is None or earlier is None or new.kind != old.kind or not new.children:
+        return new
+    if new.kind == "struct":
+        return struct_type(_merged(new.members, old.members, later, earlier, _type_with_dropped))
+    if new.kind == "map":
+        later, earlier = (each.fields_by_number[2].message_type for each in (later, earlier))
+    item = _type_with_dropped(new.children[-1], old.children[-1], later, earlier)
+    return new._replace(children=(*new.children[:-1], item))
+
+
+_cached_type = lru_cache(maxsize=256)(_type_with_dropped)
+"""Tables and sinks tell types apart by their identity."""
