@@ -1,7 +1,8 @@
-"""The schema registry beside Apicurio Registry: lookups by id, memory, and the time to start.
+"""The schema registry beside Apicurio Registry: imports, lookups by id, memory, and the time to start.
 
-Both keep their schemas in topics of one Streamkeep broker. Each is filled, killed and started again, and is
-then measured alone. The exit status is 1 only if a registry gives a wrong answer.
+Both keep their schemas in topics of one Streamkeep broker. Ours is filled by `streamctl schema import`, and
+Apicurio by registrations. Each is killed and started again, and is then measured alone.
+The exit status is 1 only if a registry gives a wrong answer.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import statistics
+import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -20,9 +22,11 @@ from tests.acceptance.memory import resident_mib
 from tests.ecosystem.registry import servers
 from tests.ecosystem.trial import apicurio
 from tests.ecosystem.trial.harness import TIMEOUT_S, Process, Trial
+from tests.support.cli.program import STREAMCTL
 
 WRITERS = 4
 Launch = Callable[[Trial, str], tuple[Process, str]]
+Fill = Callable[[Trial, str, int], dict[int, int]]
 
 
 class FullSpeedTrial(Trial):
@@ -59,6 +63,47 @@ def register(url: str, numbers: range) -> dict[int, int]:
         }
 
 
+def fill(_trial: Trial, url: str, schemas: int) -> dict[int, int]:
+    with ThreadPoolExecutor(WRITERS) as pool:
+        parts = pool.map(lambda first: register(url, range(first, schemas, WRITERS)), range(WRITERS))
+        return {schema_id: number for part in parts for schema_id, number in part.items()}
+
+
+def fill_by_import(trial: Trial, url: str, schemas: int) -> dict[int, int]:
+    """Import a file with a subject for each schema, and then again, which has nothing to copy."""
+    versions = [
+        {
+            "subject": f"events-{each}",
+            "version": 1,
+            "id": each + 1,
+            "schema": ["AVRO", json.dumps(schema(each)), []],
+        }
+        for each in range(schemas)
+    ]
+    file = trial.folder / "schemas.json"
+    file.write_text(json.dumps({"format": "streamkeep-schemas-1", "versions": versions}))
+    command = [
+        *STREAMCTL,
+        "schema",
+        "import",
+        "--from",
+        file,
+        "--schema-registry",
+        url,
+        "--yes",
+        "-o",
+        "json",
+    ]
+    for label, copied, target_s in (("import", schemas, 60), ("repeated import", 0, 10)):
+        began_s = time.perf_counter()
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        taken_s = time.perf_counter() - began_s
+        assert (done.returncode, json.loads(done.stdout or "{}").get("copied")) == (0, copied), done
+        verdict = "met" if taken_s <= target_s else "MISSED"
+        print(f"{label} of {schemas:,} schemas: {taken_s:.1f} s  within {target_s} s: {verdict}", flush=True)
+    return {each + 1: each for each in range(schemas)}
+
+
 def start(trial: Trial, launch: Launch, name: str, path: str) -> tuple[Process, str, float]:
     """Also return the seconds until the registry answers for `path`."""
     began_s = time.perf_counter()
@@ -90,16 +135,14 @@ def memory_mib(pid: int) -> float:
     return resident_mib(pid) + sum(memory_mib(int(each)) for each in children)
 
 
-def measure(trial: Trial, launch: Launch, name: str, schemas: int, lookups: int) -> Figures:
+def measure(trial: Trial, launch: Launch, name: str, schemas: int, filling: Fill) -> Figures:
     process, url, _ = start(trial, launch, name, "/subjects")
-    with ThreadPoolExecutor(WRITERS) as pool:
-        parts = pool.map(lambda first: register(url, range(first, schemas, WRITERS)), range(WRITERS))
-        ids = {schema_id: number for part in parts for schema_id, number in part.items()}
+    ids = filling(trial, url, schemas)
     assert len(ids) == schemas, f"{name} gave {len(ids)} ids to {schemas} schemas"
     process.kill()
     process, url, start_s = start(trial, launch, f"{name}-restarted", f"/schemas/ids/{max(ids)}")
     register(url, range(schemas, schemas + 1))  # This starts Streamkeep's checker, whose memory counts too.
-    taken_ms = look_up(url, ids, 2 * lookups)[lookups:]  # The first half warms up.
+    taken_ms = look_up(url, ids, 2 * schemas)[schemas:]  # The first half warms up.
     figures = Figures(
         statistics.median(taken_ms),
         statistics.quantiles(taken_ms, n=100)[-1],
@@ -113,11 +156,17 @@ def measure(trial: Trial, launch: Launch, name: str, schemas: int, lookups: int)
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.registry", description=__doc__)
     parser.add_argument("--schemas", type=int, default=10_000)
-    schemas = parser.parse_args().schemas
-    apicurio.install()
+    parser.add_argument("--alone", action="store_true", help="leave Apicurio out")
+    arguments = parser.parse_args()
+    schemas = arguments.schemas
+    if not arguments.alone:
+        apicurio.install()
     with servers.new_trial("registry-bench", FullSpeedTrial) as trial:
-        ours = measure(trial, servers.launch_ours, "streamkeep", schemas, schemas)
-        theirs = measure(trial, apicurio.launch_registry, "apicurio", schemas, schemas)
+        ours = measure(trial, servers.launch_ours, "streamkeep", schemas, fill_by_import)
+        if arguments.alone:
+            print(", ".join(f"{name} {each:.2f}" for name, each in ours._asdict().items()))
+            return
+        theirs = measure(trial, apicurio.launch_registry, "apicurio", schemas, fill)
     rows = [
         ("lookup by id, median (ms)", "no slower", ours.median_ms <= theirs.median_ms),
         ("lookup by id, 99th percentile (ms)", "no slower", ours.p99_ms <= theirs.p99_ms),

@@ -92,7 +92,7 @@ def kafka_protocol(module, folder):
 
 def registry(module, _folder):
     with module.servers.new_trial("registry-tiny") as trial:
-        print(module.measure(trial, module.servers.launch_ours, "streamkeep", schemas=8, lookups=8))
+        print(module.measure(trial, module.servers.launch_ours, "streamkeep", 8, module.fill_by_import))
 
 
 def streams(module, _folder):

@@ -119,14 +119,14 @@ class Application:
         raise RequestError(Code.BAD_REQUEST, "The body is incomplete.")
 
 
-def _target(scope: Message) -> tuple[list[str], dict[str, str]]:
+def _target(scope: Message) -> tuple[list[str], list[tuple[str, str]]]:
     try:
         path = scope["raw_path"].decode().strip("/")
         segments = [unquote(each, errors="strict") for each in path.split("/")] if path else []
         query = parse_qsl(scope["query_string"].decode(), errors="strict", max_num_fields=_MAX_PARAMETERS)
     except ValueError as error:
         raise RequestError(Code.BAD_REQUEST, f"The URL is malformed: {error}") from None
-    return segments, dict(query)
+    return segments, query
 
 
 def _check_media_type(headers: Mapping[str, str]) -> None:

@@ -45,7 +45,9 @@ def _limit_memory(limit_bytes: int) -> None:
 def _answer(request: bytes, memory_limit_bytes: int) -> dict[str, Any]:
     try:
         operation, arguments = json.loads(request)
-        schemas = [Schema(kind, text, tuple(map(tuple, references))) for kind, text, references in arguments]
+        schemas = [
+            Schema(kind, text, tuple(map(tuple, named)), is_new) for kind, text, named, is_new in arguments
+        ]
         if operation == "parse":
             return {"result": astuple(formats.parse(*schemas))}
         return {"result": formats.compare(*schemas)}

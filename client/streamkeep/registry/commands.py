@@ -32,6 +32,8 @@ class Candidate(NamedTuple):
     normalize: bool = False
     id: int = 0
     number: int = 0
+    equivalents: frozenset[int] = frozenset()
+    """The ids of the subject's schemas that are the same although their fingerprints differ."""
 
 
 class Check(NamedTuple):
@@ -45,20 +47,27 @@ def matching(state: State, candidate: Candidate, *, deleted: bool = False) -> It
     """Yield the subject's versions that have the candidate's schema, newest first. Metadata is compared only
     if the candidate has some, since serializers send none.
     """
-    new = candidate.schema
     for version in reversed(state.versions(candidate.subject, deleted=deleted)):
-        old = state.stored(version.id)
-        is_same = old.fingerprint == new.fingerprint or (
-            candidate.normalize and old.normalized_fingerprint == new.normalized_fingerprint
-        )
-        if is_same and new.metadata in ("", old.metadata):
+        if _has_schema(state, version, candidate):
             yield version
+
+
+def _has_schema(state: State, version: Version, candidate: Candidate) -> bool:
+    old, new = state.stored(version.id), candidate.schema
+    is_same = (
+        old.fingerprint == new.fingerprint
+        or (candidate.normalize and old.normalized_fingerprint == new.normalized_fingerprint)
+        or version.id in candidate.equivalents
+    )
+    return is_same and new.metadata in ("", old.metadata)
 
 
 def registered(state: State, candidate: Candidate) -> Version | None:
     """Return the version that makes registering the candidate unnecessary, if there is one."""
-    # A repeated import must not revive a version that it has soft-deleted.
-    for each in matching(state, candidate, deleted=bool(candidate.id and candidate.number)):
+    if candidate.id and candidate.number:  # A repeated import must not revive a version that it has deleted.
+        found = state.find(candidate.subject, candidate.number)
+        return found if found and found.id == candidate.id and _has_schema(state, found, candidate) else None
+    for each in matching(state, candidate):
         if candidate.id in (0, each.id) and candidate.number in (0, each.number):
             return each
     return None
@@ -243,7 +252,11 @@ def _delete(state: State, doomed: Sequence[Version], *, permanent: bool) -> Chan
     for schema_id in sorted({each.id for each in doomed}, reverse=True):
         if permanent and going.issuperset(state.uses(schema_id, deleted=True)):
             changes[schema_key(schema_id)] = StoredSchema(fingerprint=state.stored(schema_id).fingerprint)
-    if not permanent and going.issuperset(state.versions(subject)) and state.mode(subject) != IMPORT:
+    if (
+        permanent
+        and going.issuperset(state.versions(subject, deleted=True))
+        and state.mode(subject) != IMPORT
+    ):
         changes |= {f"config/{subject}": None} if subject in state.configs else {}
         changes |= {f"mode/{subject}": None} if subject in state.modes else {}
     return changes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -31,8 +31,19 @@ class Request:
     """A request's variable path segments by name, its query parameters, and its body."""
 
     path: Mapping[str, str]
-    query: Mapping[str, str]
+    parameters: Sequence[tuple[str, str]]
     body: bytes = b""
+
+    @property
+    def query(self) -> dict[str, str]:
+        return dict(self.parameters)
+
+    def properties(self) -> dict[str, str]:
+        """Return the pairs of the repeated parameters `key` and `value`."""
+        keys, values = ([each for name, each in self.parameters if name == it] for it in ("key", "value"))
+        if not keys or len(keys) != len(values):
+            raise RequestError(Code.BAD_REQUEST, "Give the parameters key and value, equally often.")
+        return dict(zip(keys, values, strict=True))
 
     @property
     def subject(self) -> str:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from streamkeep.registry import commands
 from streamkeep.registry.access import Caller
@@ -23,6 +23,7 @@ class Text(str):
     __slots__ = ()
 
 
+T = TypeVar("T")
 Handler = Callable[[Registry, Request, Caller], Awaitable[Any]]
 
 
@@ -71,7 +72,8 @@ def _route(
 
 @_route("GET", "/schemas/ids/{id}", by_id=True)
 async def _schema(registry: Registry, request: Request, caller: Caller) -> Any:
-    return await _shown(registry, request, await _readable(registry, request, caller))
+    shown = await _shown(registry, request, await _readable(registry, request, caller))
+    return shown | ({"maxId": (await registry.store.read()).max_id} if request.flag("fetchMaxId") else {})
 
 
 @_route("GET", "/schemas/ids/{id}/schema", by_id=True)
@@ -93,11 +95,11 @@ async def _schema_subjects(registry: Registry, request: Request, caller: Caller)
 @_route("GET", "/schemas")
 async def _schemas(registry: Registry, request: Request, caller: Caller) -> Any:
     state, deleted = await registry.store.read(), request.flag("deleted")
-    first = -1 if request.flag("latestOnly") else 0
+    first, prefix = -1 if request.flag("latestOnly") else 0, request.prefix
     versions = [
         version
         for subject in state.subjects(deleted=deleted)
-        if subject.startswith(request.prefix) and caller.may(READ, subject)
+        if subject.startswith(prefix) and caller.may(READ, subject)
         for version in state.versions(subject, deleted=deleted)[first:]
     ]
     return [_version_fields(each) | _fields(state.stored(each.id)) for each in request.page(versions)]
@@ -139,7 +141,8 @@ async def _uses(registry: Registry, request: Request, caller: Caller) -> list[Ve
 async def _subjects(registry: Registry, request: Request, caller: Caller) -> Any:
     state, only_deleted = await registry.store.read(), request.flag("deletedOnly")
     subjects = state.subjects(deleted=only_deleted or request.flag("deleted"))
-    listed = (each for each in subjects if each.startswith(request.prefix) and caller.may(DESCRIBE, each))
+    prefix = request.prefix
+    listed = (each for each in subjects if each.startswith(prefix) and caller.may(DESCRIBE, each))
     return request.page([each for each in listed if not (only_deleted and state.versions(each))])
 
 
@@ -172,7 +175,7 @@ async def _register(registry: Registry, request: Request, caller: Caller) -> Any
     if offer.id:
         caller.require(ALTER, GLOBAL)
     version, warning = await registry.register(offer)
-    return {"id": version.id} | ({"warning": warning} if warning else {})
+    return {"id": version.id, "version": version.number} | ({"warning": warning} if warning else {})
 
 
 @_route("GET", "/subjects/{subject}/versions/{version}")
@@ -181,6 +184,18 @@ async def _version(registry: Registry, request: Request, caller: Caller) -> Any:
     state = await registry.store.read()
     version = state.version(subject, number, deleted=request.flag("deleted"))
     return _version_fields(version) | await _shown(registry, request, state.stored(version.id))
+
+
+@_route("GET", "/subjects/{subject}/metadata")
+async def _latest_with_metadata(registry: Registry, request: Request, caller: Caller) -> Any:
+    subject, wanted = caller.require(READ, request.subject), request.properties()
+    state = await registry.store.read()
+    for version in reversed(state.existing_versions(subject, deleted=request.flag("deleted"))):
+        schema = state.stored(version.id)
+        found = json.loads(schema.metadata or "{}").get("properties")
+        if isinstance(found, dict) and wanted.items() <= found.items():
+            return _version_fields(version) | await _shown(registry, request, schema)
+    raise RequestError(Code.SCHEMA_NOT_FOUND, "Schema not found")
 
 
 @_route("GET", "/subjects/{subject}/versions/{version}/schema")
@@ -231,9 +246,7 @@ def _offer(request: Request, caller: Caller, operation: str) -> Offer:
 
 
 async def _shown(registry: Registry, request: Request, schema: StoredSchema) -> dict[str, Any]:
-    if request.query.get("format") == "serialized":
-        return _fields(schema) | {"schema": await registry.descriptor(schema)}
-    return _fields(schema)
+    return _fields(schema) | {"schema": await registry.formatted(schema, request.query.get("format", ""))}
 
 
 def _fields(schema: StoredSchema) -> dict[str, Any]:
@@ -266,7 +279,11 @@ async def _config(registry: Registry, request: Request, caller: Caller) -> Any:
                 f"Subject '{subject}' does not have subject-level compatibility configured",
             )
         return _config_fields(state.configs[subject], "compatibilityLevel")
-    return _config_fields(state.config(subject), "compatibilityLevel")
+    fields = _config_fields(state.config(subject), "compatibilityLevel")
+    if subject == GLOBAL and request.flag("subjects"):
+        own = _of_subjects(state.configs, caller)
+        fields["subjects"] = {name: _config_fields(each, "compatibilityLevel") for name, each in own.items()}
+    return fields
 
 
 @_route("PUT", "/config", "/config/{subject}")
@@ -292,7 +309,15 @@ async def _mode(registry: Registry, request: Request, caller: Caller) -> Any:
         raise RequestError(
             Code.MODE_NOT_FOUND, f"Subject '{subject}' does not have subject-level mode configured"
         )
-    return {"mode": state.mode(subject) if registry.store.standing.is_writable else READONLY}
+
+    def fields(name: str) -> dict[str, Any]:
+        return {"mode": state.mode(name) if registry.store.standing.is_writable else READONLY}
+
+    if subject == GLOBAL and request.flag("subjects"):
+        return fields(subject) | {
+            "subjects": {each: fields(each) for each in _of_subjects(state.modes, caller)}
+        }
+    return fields(subject)
 
 
 @_route("PUT", "/mode", "/mode/{subject}")
@@ -317,6 +342,10 @@ async def _settings_of(registry: Registry, request: Request, caller: Caller) -> 
     if (subject := request.subject) != GLOBAL:
         caller.require(DESCRIBE, subject)
     return await registry.store.read(), subject
+
+
+def _of_subjects(settings: Mapping[str, T], caller: Caller) -> dict[str, T]:
+    return {name: each for name, each in settings.items() if name != GLOBAL and caller.may(DESCRIBE, name)}
 
 
 def _config_fields(config: SubjectConfig, level_name: str) -> dict[str, Any]:

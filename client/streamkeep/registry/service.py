@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from streamkeep.registry import commands, ids
@@ -41,6 +42,19 @@ class _Prepared(NamedTuple):
     candidate: Candidate
     source: Schema
     warning: str
+    invalid: InvalidSchemaError | None
+    """Why the schema cannot be a new one. A subject may have it nevertheless, from an import."""
+
+    def check_valid(self) -> None:
+        if self.invalid is not None:
+            raise self.invalid
+
+
+class _Meaning(NamedTuple):
+    """Hashes of a schema that need not be valid: as it is, and with its references written out."""
+
+    own: bytes
+    resolved: bytes
 
 
 class Registry:
@@ -49,6 +63,7 @@ class Registry:
     def __init__(self, store: Store, checker: Checker) -> None:
         self.store = store
         self._checker = checker
+        self._meanings: dict[int, _Meaning | None] = {}
 
     async def schema(self, schema_id: int) -> StoredSchema:
         """Return the schema with this id. A known one needs no cluster."""
@@ -66,17 +81,22 @@ class Registry:
             )
         raise RequestError(Code.SCHEMA_NOT_FOUND, f"Schema {schema_id} not found")
 
-    async def descriptor(self, schema: StoredSchema) -> str:
-        """Return a Protobuf schema's descriptor in base64, and any other schema's text."""
-        if schema.schema_type != "PROTOBUF":
+    async def formatted(self, schema: StoredSchema, form: str) -> str:
+        """Return a schema's text. The form "serialized" is a Protobuf schema's descriptor in base64, and
+        "resolved" is an Avro schema with its references written out.
+        """
+        if (schema.schema_type, form) not in (("PROTOBUF", "serialized"), ("AVRO", "resolved")):
             return schema.text
-        return (await self._checker.parse(_source_of(self.store.state, schema))).descriptor or schema.text
+        parsed = await self._checker.parse(replace(_source_of(self.store.state, schema), is_new=False))
+        return parsed.descriptor or parsed.resolved_text or schema.text
 
     async def look_up(self, offer: Offer, *, deleted: bool) -> tuple[Version, StoredSchema]:
         (await self.store.read()).existing_versions(offer.subject, deleted=deleted)
-        candidate = (await self._prepare(offer, deleted=True)).candidate
+        prepared = await self._prepare(offer, deleted=True)
+        candidate = await self._with_equivalents(prepared, deleted=deleted)
         found = commands.matching(self.store.state, candidate, deleted=deleted)
         if (version := min(found, key=lambda each: each.deleted, default=None)) is None:
+            prepared.check_valid()
             raise RequestError(Code.SCHEMA_NOT_FOUND, "Schema not found")
         return version, self.store.state.stored(version.id)
 
@@ -88,7 +108,7 @@ class Registry:
             raise RequestError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
         if versions and number is not None:
             versions = [state.version(offer.subject, number)]
-        prepared = await self._prepare(offer, deleted=False)
+        (prepared := await self._prepare(offer, deleted=False)).check_valid()
         level = state.config(offer.subject).compatibility
         return await self._reasons(prepared.source, commands.checks(level, versions))
 
@@ -102,8 +122,12 @@ class Registry:
         while True:
             await self.store.read()
             prepared = await self._prepare(offer, deleted=bool(offer.id))
-            if known := commands.registered(self.store.state, prepared.candidate):
+            candidate = (
+                prepared.candidate if offer.id else await self._with_equivalents(prepared, deleted=False)
+            )
+            if known := commands.registered(self.store.state, candidate):
                 return known, prepared.warning
+            prepared.check_valid()
             passed = passed_by_schema.setdefault(prepared.candidate.schema.fingerprint, set())
             needed = commands.required_checks(self.store.state, prepared.candidate)
             if reasons := await self._reasons(prepared.source, [it for it in needed if it not in passed]):
@@ -141,15 +165,17 @@ class Registry:
         )
         source = _source_of(state, schema, is_strict=not deleted)
         check_limits(source)
+        parsed, invalid, raw = None, None, fingerprint(offer.schema_type, offer.text)
         try:
             parsed = await self._checker.parse(source)
         except InvalidSchemaError as error:
-            if not offer.id or state.mode(offer.subject) != IMPORT:
-                raise
-            raw = fingerprint(offer.schema_type, offer.text)
+            if offer.id and state.mode(offer.subject) == IMPORT:
+                warnings.append(await self._import_warning(offer.id, source, error))
+            else:
+                invalid = error
+        # An id keeps its fingerprint, even if this release can parse what an earlier one stored as it was.
+        if parsed is None or state.stored(offer.id).fingerprint == _hash(raw, references):
             parsed = Parsed(offer.text, raw, offer.text, raw)
-            warnings.append(f"schema {offer.id} is stored as it is, but cannot be parsed: {error}")
-            _logger.warning("imported schema %d cannot be parsed: %r", offer.id, str(error))
         if ids.is_for_later_failover(offer.id, self.store.standing.era.generation):
             warnings.append(
                 f"id {offer.id} is among those that are issued after a mirror failover, so let every link "
@@ -161,7 +187,45 @@ class Registry:
             schema.normalized_fingerprint if normalize else _hash(parsed.fingerprint, references)
         )
         candidate = Candidate(offer.subject, schema, normalize, offer.id, offer.number)
-        return _Prepared(candidate, source, "; ".join(warnings))
+        return _Prepared(candidate, source, "; ".join(warnings), invalid)
+
+    async def _import_warning(self, schema_id: int, source: Schema, error: InvalidSchemaError) -> str:
+        if await self._parses(replace(source, is_new=False)):
+            return f"schema {schema_id} can be looked up and read, but would be refused as a new one: {error}"
+        _logger.warning("imported schema %d cannot be parsed: %r", schema_id, str(error))
+        return f"schema {schema_id} is stored as it is, but cannot be parsed: {error}"
+
+    async def _with_equivalents(self, prepared: _Prepared, *, deleted: bool) -> Candidate:
+        """Look for the schema among the versions whose fingerprints cannot tell: those that were imported
+        without being parsed, and the Avro schemas whose references a producer may have written out.
+        """
+        state, candidate, new = self.store.state, prepared.candidate, prepared.candidate.schema
+        if next(commands.matching(state, candidate), None):
+            return candidate
+        meanings = {}
+        for version in state.versions(candidate.subject, deleted=deleted):
+            old = state.stored(version.id)
+            may_be_inlined = old.schema_type == "AVRO" and old.references and not new.references
+            is_unparsed = old.fingerprint == _hash(fingerprint(old.schema_type, old.text), old.references)
+            if old.schema_type == new.schema_type and (may_be_inlined or is_unparsed):
+                if version.id not in self._meanings:
+                    self._meanings[version.id] = await self._meaning(_source_of(state, old), old)
+                meanings[version.id] = self._meanings[version.id] or ()
+        if not meanings or (wanted := await self._meaning(prepared.source, new)) is None:
+            return candidate
+        return candidate._replace(
+            equivalents=frozenset(it for it, each in meanings.items() if wanted.own in each)
+        )
+
+    async def _meaning(self, source: Schema, stored: StoredSchema) -> _Meaning | None:
+        try:
+            parsed = resolved = await self._checker.parse(replace(source, is_new=False))
+            if parsed.resolved_text:
+                resolved = await self._checker.parse(Schema("AVRO", parsed.resolved_text, is_new=False))
+        except InvalidSchemaError:
+            return None
+        own = _hash(parsed.fingerprint, stored.references)
+        return _Meaning(own, own if resolved is parsed else _hash(resolved.fingerprint, ()))
 
     async def _reasons(self, new: Schema, checks: Sequence[Check]) -> list[str]:
         reasons: list[str] = []

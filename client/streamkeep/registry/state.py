@@ -83,6 +83,20 @@ class State:
         for key, value in changes.items():
             self.apply(key, None if value is None else value.SerializeToString())
 
+    def copy(self) -> State:
+        other = State()
+        other.next_id, other.configs, other.modes = self.next_id, dict(self.configs), dict(self.modes)
+        other._schemas = dict(self._schemas)
+        other._subjects = {key: each.copy() for key, each in self._subjects.items()}
+        other._uses = {key: each.copy() for key, each in self._uses.items()}
+        other._ids = {key: each.copy() for key, each in self._ids.items()}
+        other._referrers = {key: each.copy() for key, each in self._referrers.items()}
+        return other
+
+    @property
+    def max_id(self) -> int:
+        return max(self._schemas, default=0)
+
     def is_taken(self, schema_id: int) -> bool:
         """Return whether the id has ever had a meaning, even if its schema was deleted permanently."""
         return schema_id in self._schemas

@@ -1,7 +1,8 @@
 """Keeps a `State` in step with the topic `__schemas`, and writes changes to it.
 
 Any number of processes may write. Each fences the previous writer, catches up, decides, and commits one
-transaction, which fails if another process has fenced it in the meantime.
+transaction, which fails if another process has fenced it in the meantime. The changes that are waiting in a
+process share that transaction.
 """
 
 from __future__ import annotations
@@ -9,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from copy import deepcopy
-from typing import TypeVar
+from dataclasses import dataclass
+from typing import Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -43,6 +44,7 @@ READ_TIMEOUT_S = 4.0
 WRITE_TIMEOUT_S = 20.0
 FOLLOW_INTERVAL_S = 2.0
 _TRANSACTION_TIMEOUT_MS = 10_000
+_MAX_BATCH = 256
 _RELOAD_AFTER_MS = 3_600_000
 """A reader that has been away for longer starts again, since compaction may have dropped tombstones."""
 _BACKOFF = RetryPolicy(first_wait_ms=10, max_wait_ms=500)
@@ -52,6 +54,20 @@ _UNCOMMITTED = (ProducerFencedError, TransactionAbortedError, ReadOnlyTopicError
 T = TypeVar("T")
 Decide = Callable[[State, NextSchemaId], tuple[T, Changes]]
 """Takes the state and the place of the next id, and returns a result and the records to write."""
+
+
+@dataclass(eq=False)
+class _Write:
+    """A change that waits for its turn. `outcome` is its result or its refusal, once that is final."""
+
+    decide: Decide[Any]
+    is_repeatable: bool
+    may_be_committed: bool = False
+    outcome: tuple[Any, Exception | None] | None = None
+
+    @property
+    def can_be_tried(self) -> bool:
+        return self.outcome is None and (self.is_repeatable or not self.may_be_committed)
 
 
 class _Replica:
@@ -86,6 +102,7 @@ class Store:
         self._producer: Producer[bytes, bytes] | None = None
         self._reading = asyncio.Lock()
         self._writing = asyncio.Lock()
+        self._waiting: list[_Write] = []
         self._reads_begun = self._last_read = 0
 
     async def open(self) -> None:
@@ -128,20 +145,39 @@ class Store:
         After an attempt with an unknown outcome, a decision that is not repeatable could wrongly report that
         its own change was someone else's, or make it twice, so the call fails instead.
         """
-        backoff = Backoff(_BACKOFF, self._client.rng)
-        async with _in_time(WRITE_TIMEOUT_S, " The change may or may not have been made."), self._writing:
-            while True:
-                try:
-                    return await self._attempt(decide)
-                except TransactionOutcomeUnknownError:
-                    if not is_repeatable:
-                        raise
-                except StreamkeepError as error:
-                    if not error.retriable and not isinstance(error, _UNCOMMITTED):
-                        raise
-                await self._client.clock.sleep(backoff.next_wait_s())
+        self._waiting.append(write := _Write(decide, is_repeatable))
+        try:
+            async with _in_time(WRITE_TIMEOUT_S, " The change may or may not have been made."), self._writing:
+                await self._settle(write)
+        finally:
+            self._waiting.remove(write)
+        assert write.outcome is not None
+        result: T = write.outcome[0]
+        if (refusal := write.outcome[1]) is not None:
+            raise refusal
+        return result
 
-    async def _attempt(self, decide: Decide[T]) -> T:
+    async def _settle(self, write: _Write) -> None:
+        """Make attempts for all waiting changes until this one, which is the oldest, has an outcome."""
+        backoff = Backoff(_BACKOFF, self._client.rng)
+        while write.can_be_tried:
+            batch = [each for each in self._waiting if each.can_be_tried][:_MAX_BATCH]
+            try:
+                await self._attempt(batch)
+                return
+            except TransactionOutcomeUnknownError:
+                if not write.can_be_tried:
+                    raise
+            except StreamkeepError as error:
+                for each in batch:
+                    each.may_be_committed = False
+                if not error.retriable and not isinstance(error, _UNCOMMITTED):
+                    raise
+            await self._client.clock.sleep(backoff.next_wait_s())
+        if write.outcome is None:
+            raise TransactionOutcomeUnknownError("the transaction with this change was interrupted")
+
+    async def _attempt(self, batch: list[_Write]) -> None:
         await self._catch_up()
         while True:
             standing = self.standing
@@ -150,29 +186,52 @@ class Store:
                     await self._commit(await self._restoration(), standing)
                     continue
             else:
-                cursor = await self._cursor()
-                result, changes = decide(self.state, cursor)
-                if not changes:
-                    return result
-                self._check_writable()
-                if self._producer is not None:
-                    await self._commit(changes, standing)
-                    return result
+                era = await self._era()
+                batch = [each for each in batch if each in self._waiting]
+                outcomes, changes = self._decide(batch, era)
+                if not changes or self._producer is not None:
+                    if changes:
+                        for each in batch:
+                            each.may_be_committed = True
+                        await self._commit(changes, standing)
+                    for each, outcome in zip(batch, outcomes, strict=True):
+                        each.outcome = outcome
+                    return
             await self._fence()
+
+    def _decide(
+        self, batch: list[_Write], era: ids.Era
+    ) -> tuple[list[tuple[Any, Exception | None]], Changes]:
+        """Decide each change on a state that has the earlier ones. Return the outcomes and all records."""
+        state, outcomes, records = self.state, list[tuple[Any, Exception | None]](), Changes()
+        for write in batch:
+            try:
+                result, changes = write.decide(state, ids.cursor(state, era, self._client.rng))
+                if changes:
+                    self._check_writable()
+            except RequestError as refusal:
+                outcomes.append((None, refusal))
+                continue
+            outcomes.append((result, None))
+            records |= changes
+            if changes and write is not batch[-1]:
+                state = state.copy() if state is self.state else state
+                state.apply_all(changes)
+        return outcomes, records
 
     def _is_just_promoted(self) -> bool:
         return self.standing.is_writable and self.standing.era.generation > self.state.next_id.generation
 
     async def _restoration(self) -> Changes:
-        lost = await topic.lost_schemas(self._client)
-        changes = commands.restore(deepcopy(self.state), lost) if lost else {}
-        return changes | {NEXT_ID_KEY: await self._cursor()}
+        lost, era = await topic.lost_schemas(self._client), await self._era()
+        changes = commands.restore(self.state.copy(), lost) if lost else {}
+        return changes | {NEXT_ID_KEY: ids.cursor(self.state, era, self._client.rng)}
 
-    async def _cursor(self) -> NextSchemaId:
+    async def _era(self) -> ids.Era:
         era = self.standing.era
         if not self.state.next_id.cluster_id:
             era = era._replace(may_replace_another=await topic.has_mirrored_topics(self._client))
-        return ids.cursor(self.state, era, self._client.rng)
+        return era
 
     def _check_writable(self) -> None:
         if not self.standing.is_writable:

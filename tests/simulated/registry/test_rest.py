@@ -263,10 +263,11 @@ async def test_deletion_takes_two_steps_and_never_frees_an_id(it, cluster):
     assert await it.code("DELETE", "/subjects/s?permanent=true") == 40405
     assert await it.ok("DELETE", "/subjects/s") == [1, 2, 4]
     assert await it.code("DELETE", "/subjects/s") == 40404
-    assert await it.code("GET", "/config/s") == 40408
+    assert await it.get("/config/s") == {"compatibilityLevel": "FULL"}
     lists = [await it.get(f"/subjects?{each}") for each in ("", "deleted=true", "deletedOnly=true")]
     assert lists == [["t"], ["s", "t"], ["s"]]
     assert await it.ok("DELETE", "/subjects/s?permanent=true") == [1, 2, 4]
+    assert await it.code("GET", "/config/s") == 40408
 
     it = await RegistryProcess(cluster, "another").start()
     assert [await it.code("GET", f"/schemas/ids/{each}") for each in (1, 2, 3)] == [200, 40403, 40403]
@@ -440,3 +441,50 @@ async def test_rules_on_subjects_are_listed_only_to_clients_that_know_them(it, c
         assert await Admin(client).list_acls() == rules
         page = await Admin(client)._ask(Target.ANY, methods.LIST_ACLS, ListAclsRequest())
         assert [each.resource_type for each in page.acls] == ["topic"]
+
+
+@with_registry
+async def test_an_imported_schema_is_found_however_it_is_spelled_but_only_in_its_subject(it, _):
+    lax = avro("R", {"name": "email", "type": "string", "default": None})
+    await it.ok("PUT", "/mode", {"mode": "IMPORT"})
+    imported = await it.ok("POST", VERSIONS, {"schema": lax, "id": 7, "version": 1})
+    assert "can be looked up and read" in imported["warning"]
+    await it.ok("PUT", "/mode", {"mode": "READWRITE"})
+    for text in (lax, "// old\n" + json.dumps(json.loads(lax), indent=2, sort_keys=True)):
+        assert await it.ok("POST", VERSIONS, {"schema": text}) == {"id": 7, "version": 1}
+        assert (await it.ok("POST", "/subjects/s", {"schema": text}))["id"] == 7
+    assert await it.code("POST", "/subjects/other/versions", {"schema": lax}) == 42201
+
+
+@with_registry
+async def test_a_schema_with_references_is_found_and_served_with_them_written_out(it, _):
+    await it.register("inner", INNER)
+    metadata = {"properties": {"major": "1", "team": "a"}}
+    outer = await it.register("s", OUTER, references=TO_INNER, metadata=metadata)
+    inlined = avro("Outer", {"name": "inner", "type": json.loads(INNER)})
+    assert (
+        await it.register("s", inlined)
+        == (await it.ok("POST", "/subjects/s", {"schema": inlined}))["id"]
+        == outer
+    )
+    resolved = await it.get(f"/schemas/ids/{outer}?format=resolved&fetchMaxId=true")
+    assert (json.loads(resolved["schema"]), resolved["maxId"]) == (json.loads(inlined), outer)
+    await it.register("s", avro("Outer"))
+    assert (await it.get("/subjects/s/metadata?key=major&value=1&key=team&value=a"))["id"] == outer
+    assert await it.code("GET", "/subjects/s/metadata?key=major&value=2") == 40403
+
+
+@with_registry
+async def test_waiting_changes_share_a_transaction_and_each_sees_the_earlier_ones(it, _):
+    await it.register("first", V1)
+    store = it.application._registry.store
+    commit, commits = store._commit, []
+    store._commit = lambda changes, standing: (commits.append(changes), commit(changes, standing))[1]
+    bodies = [(f"s{each}", avro(f"R{each // 2}")) for each in range(20)] + [("s0", avro("R0"))]
+    bodies += [("rivals", avro("R", required(each))) for each in "ab"]
+    answers = await asyncio.gather(
+        *(it.begin("POST", f"/subjects/{subject}/versions", {"schema": text}) for subject, text in bodies)
+    )
+    ids = [each.body["id"] for each in answers[:21]]
+    assert ids[0:20:2] == ids[1:20:2] and len(set(ids)) == 10 and answers[20].body == answers[0].body
+    assert sorted(each.code for each in answers[21:]) == [200, 40901] and len(commits) <= 3
