@@ -67,13 +67,7 @@ class Query:
             topics = [topic.name for topic in admin.list_topics()]
         view = json_view(request.registry) if request.registry else None
         table_options = {"on_error": request.on_error, "value_serializer": view, "columns": request.columns}
-        options = Options(
-            request.spill_folder,
-            request.memory_bytes,
-            table_options,
-            is_restricted=True,
-            shows_stored_text=True,
-        )
+        options = Options(request.spill_folder, request.memory_bytes, table_options, is_restricted=True)
         return Session(client, topics, options)
 
     def _run(self) -> QueryResult:

@@ -7,7 +7,7 @@ warning costs less than a missing one.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import duckdb
@@ -31,10 +31,11 @@ _EXTRACTS = ("->>", "json_extract_string", "struct_extract")
 
 class TextUses:
     """The uses of one text column, or member of a struct, in the statements of a session. With `is_code`,
-    tests of equality do not count.
+    tests of equality do not count. A member of the same name in one of the `other_columns` is another one.
     """
 
-    def __init__(self, name: str, *, is_code: bool) -> None:
+    def __init__(self, name: str, *, is_code: bool, other_columns: Collection[str] = ()) -> None:
+        self._other_columns = {each.lower() for each in other_columns}
         self._names = {name.lower()}
         """The column's name, and the aliases that it has been given."""
         self._is_code = is_code
@@ -42,11 +43,10 @@ class TextUses:
     def is_compared(self, database: duckdb.DuckDBPyConnection, sql: str) -> bool:
         """Return whether the statement orders or compares the column's text."""
         try:
-            if (tree := parse_tree(database, _query_of(sql)))["error"]:
+            if (tree := parse_tree(database, query_of(sql)))["error"]:
                 return self.is_mentioned(sql)
             nodes = list(nodes_of(tree))
-            while self._add_aliases(nodes):
-                pass
+            self.names_in(nodes)
             return any(self._has_text(each) for node in nodes for each in self._compared_by(node))
         except RecursionError:
             return self.is_mentioned(sql)
@@ -54,13 +54,18 @@ class TextUses:
     def is_compared_with_string(self, database: duckdb.DuckDBPyConnection, sql: str) -> bool:
         """Return whether the statement compares the column with a string that has no cast."""
         try:
-            nodes = list(nodes_of(parse_tree(database, _query_of(sql))))
-            while self._add_aliases(nodes):
-                pass
+            nodes = list(nodes_of(parse_tree(database, query_of(sql))))
+            self.names_in(nodes)
             compared = (operands_of(it) for it in nodes if str(it.get("type")).startswith("COMPARE_"))
             return any(any(map(_is_string, each)) and any(map(self._has_text, each)) for each in compared)
         except RecursionError:
             return self.is_mentioned(sql)
+
+    def names_in(self, nodes: list[Node]) -> set[str]:
+        """Return the column's name, and the aliases that these nodes and earlier statements give it."""
+        while self._add_aliases(nodes):
+            pass
+        return self._names
 
     def is_mentioned(self, sql: str) -> bool:
         return any(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", sql, re.IGNORECASE) for name in self._names)
@@ -106,7 +111,8 @@ class TextUses:
         """Return whether an expression's value may be the column's text."""
         kind, name = expression.get("class"), expression.get("function_name", "").lower()
         if kind == "COLUMN_REF":
-            return str(expression["column_names"][-1]).lower() in self._names
+            *holders, last = map(str.lower, expression["column_names"])
+            return last in self._names and self._other_columns.isdisjoint(holders[:1])
         if kind in ("STAR", "POSITIONAL_REFERENCE"):
             return True
         if kind == "SUBQUERY":
@@ -117,7 +123,10 @@ class TextUses:
         operands = operands_of(expression)
         if name in _EXTRACTS or expression.get("type") in ("ARRAY_EXTRACT", "STRUCT_EXTRACT"):
             member = str((operands[-1].get("literal") or {}).get("text", "")).rpartition(".")[2]
-            return member.lower() in self._names or (name != "->>" and self._has_text(operands[0]))
+            is_own = self._other_columns.isdisjoint(map(str.lower, operands[0].get("column_names", ())[:1]))
+            return (is_own and member.lower() in self._names) or (
+                name != "->>" and self._has_text(operands[0])
+            )
         if _BY_SECOND_ARGUMENT.fullmatch(name):
             operands = operands[:1]
         keeps_text = (
@@ -129,7 +138,7 @@ class TextUses:
         return bool(keeps_text) and any(map(self._has_text, operands))
 
 
-def _query_of(sql: str) -> str:
+def query_of(sql: str) -> str:
     """Return the statement, or the query within a statement such as COPY or CREATE TABLE, if it has one."""
     if not re.match(r"(?i)(\s|--.*|/\*.*?\*/)*+(copy|create|insert|explain)\b", sql):
         return sql

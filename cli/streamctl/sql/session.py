@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
@@ -18,13 +18,14 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.advice import column_error_text, notice_text
-from streamctl.sql.comparisons import TextUses
-from streamctl.sql.conditions import record_filter
+from streamctl.sql.comparisons import TextUses, query_of
+from streamctl.sql.conditions import Node, nodes_of, parse_tree, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
-from streamctl.sql.shown import computed_columns
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
+from streamctl.sql.stored_text import Fields, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
+from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.topic_table import fields_of, quoted, report_unfinished, with_text
 from streamkeep_common.limits import GIB
@@ -38,6 +39,7 @@ _STATUS_COLUMNS = (["Count"], ["Success"])
 """The column names that DuckDB returns for a statement that has no rows to show, such as COPY or SET."""
 _SHOW_TABLES = re.compile(r"\s*show\s+(all\s+)?tables\s*;?\s*", re.IGNORECASE)
 _EXACT_NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|DECIMAL\(\d+,\d+\)")
+_NESTED = re.compile(r"(STRUCT|MAP)\(|.*\]$", re.DOTALL)
 _TOPIC_SCHEMA = "memory.streamkeep_topics"
 """The DuckDB schema that holds a view of each topic in use.
 
@@ -74,8 +76,6 @@ class Options:
 
     It applies only if `is_restricted` is set, as it is for queries from the web console.
     """
-    shows_stored_text: bool = False
-    """Whether a column that a SELECT only shows keeps the text that it has in the records' JSON."""
 
 
 class Session:
@@ -93,8 +93,8 @@ class Session:
         self._opened: dict[str, TopicTable] = {}
         self._in_views: dict[str, TopicTable] = {}
         """The table that each topic's views read at present, in which some columns may be text."""
-        self._is_text: Callable[[str], bool] = lambda _column: False
-        """Which columns the current statement reads as text, although they have a richer type."""
+        self._as_text: Collection[str] = ()
+        """The columns that the current statement reads as text, because it fails with their types."""
         self._narrow_view: str | None = None
         self._cancel = threading.Event()
         self._database = _connect(options)
@@ -103,9 +103,11 @@ class Session:
         self._text_uses: dict[tuple[str, str, str], TextUses] = {}
         """The uses of text that looks like numbers or times, by topic, column and member."""
         self._statement = ""
+        self._bound = ""
+        """The current statement as DuckDB has got it."""
         self._failures: list[Exception] = []
         """The errors of the tables that have been reported."""
-        self._csv = LocalCsv(self._database, options.spill_folder, self._cancel, self._warnings.append)
+        self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append)
 
     def __enter__(self) -> Self:
         return self
@@ -154,15 +156,15 @@ class Session:
     def _start(self, *, has_rows: bool, as_json: bool) -> Result | None:
         """Run the statement up to its first rows.
 
-        If it fails because it takes a time or a struct for text, as LIKE does, or because a value does not
-        have the type that the sample suggested, it is tried again with such columns as text.
+        If it fails because it takes a time or a struct for text where `_value` is out of reach, or because a
+        value does not have the type that the sample suggested, it is tried again with such columns as text.
         """
-        self._is_text = is_shown = self._only_shown()
+        self._as_text = ()
         try:
             return self._first_rows(has_rows=has_rows, as_json=as_json)
         except CommandError as error:
             for names in self._text_candidates(error):
-                self._is_text = lambda column, names=names: column in names or is_shown(column)  # type: ignore[misc]
+                self._as_text = names
                 with suppress(CommandError):
                     result = self._first_rows(has_rows=has_rows, as_json=as_json)
                     cause = error.__cause__
@@ -172,11 +174,6 @@ class Session:
                     )
                     return result
             raise
-
-    def _only_shown(self) -> Callable[[str], bool]:
-        wanted = self._options.shows_stored_text
-        used = computed_columns(self._database, self._statement, self._topics) if wanted else None
-        return lambda column: used is not None and column.lower() not in used
 
     def _text_candidates(self, error: CommandError) -> list[list[str]]:
         """Return the sets of columns with which, as text, a statement may not have had this error."""
@@ -212,6 +209,7 @@ class Session:
             for uses, notice in self._current_text_uses():
                 if uses.is_compared(parser, self._statement):
                     self._warn(notice)
+            self._warn_of_converted_text(parser)
             for table in self._in_views.values():
                 for name, details in fields_of(table).items():
                     is_base64 = details.type.kind == "binary" and details.as_text and name != "_key"
@@ -222,11 +220,34 @@ class Session:
                             "base64. Write from_base64('...') for base64, or encode('...') for text."
                         )
 
+    def _warn_of_converted_text(self, parser: duckdb.DuckDBPyConnection) -> None:
+        rich = [
+            (name, it)
+            for table in self._in_views.values()
+            for name, it in fields_of(table).items()
+            if it.as_text
+        ]
+        try:
+            nodes = list(nodes_of(parse_tree(parser, query_of(self._bound)))) if rich else []
+        except RecursionError:
+            return
+        for name, details in rich:
+            uses = self._text_uses.setdefault(("", name, ""), TextUses(name, is_code=False))
+            if name != "_key" and reads_converted_text(nodes, uses, details.type):
+                stored = "_value->>'" + details.name.replace("'", "''") + "'"
+                self._warnings.append(
+                    f"The query takes {excerpt(name)} for text, and gets DuckDB's text of its type, which "
+                    f"may differ from the record's. The record's own text is {stored}."
+                )
+
     def _current_text_uses(self) -> Iterator[tuple[TextUses, Notice]]:
         for topic, table in self._in_views.items():
             for column, details in fields_of(table).items():
                 for name, notice, is_code in details.lookalikes:
-                    uses = TextUses(column if name == details.name else name, is_code=is_code)
+                    others = () if name == details.name else fields_of(table).keys() - {column, "_value"}
+                    uses = TextUses(
+                        column if name == details.name else name, is_code=is_code, other_columns=others
+                    )
                     yield self._text_uses.setdefault((topic, column, name), uses), notice
 
     def _warn(self, notice: Notice) -> None:
@@ -247,7 +268,7 @@ class Session:
                 return relation
         while True:
             try:
-                return self._database.sql(sql)
+                return self._bind(sql)
             except (duckdb.CatalogException, duckdb.BinderException) as error:
                 missing = self._missing_topic(str(error))
                 if missing is None or missing in self._opened:
@@ -258,6 +279,25 @@ class Session:
                 if (file := _MISSING_FILE.search(str(error))) and file[1] in self._topics:
                     raise _needs_quotes(file[1]) from error
                 raise
+
+    def _bind(self, sql: str) -> duckdb.DuckDBPyRelation:
+        self._bound = sql
+        if any(it.as_text for table in self._in_views.values() for it in fields_of(table).values()):
+            is_lenient = self._table_options.get("on_error") == "null"
+            self._bound = with_stored_text(self._database, sql, self._topic_fields, is_lenient=is_lenient)
+        return self._database.sql(self._bound)
+
+    def _topic_fields(self, table: Node) -> Fields | None:
+        """Return the fields of a table in a syntax tree, if it is a topic that has been opened."""
+        name, schema = table["table_name"].lower(), table.get("schema_name", "").lower()
+        found = next((each for topic, each in self._in_views.items() if topic.lower() == name), None)
+        if found is None or schema not in ("", "log", "latest"):
+            return None
+        hiding = (
+            "from information_schema.tables where lower(table_name) = ? "
+            "and table_schema not in ('log', 'latest', 'streamkeep_topics')"
+        )
+        return fields_of(found) if schema or not self._database.execute(hiding, [name]).fetchall() else None
 
     def _missing_topic(self, message: str) -> str | None:
         """Return the topic that DuckDB's error message misses as a table, or None for any other error."""
@@ -312,7 +352,7 @@ class Session:
             self._create_view(_TOPIC_SCHEMA, topic, self._for_statement(topic, table))
             self._narrow_view = topic
             with suppress(duckdb.BinderException):
-                return self._database.sql(sql)
+                return self._bind(sql)
             self._drop_narrow_view()
             table = self._table(topic)
         self._create_views(topic, table)
@@ -332,7 +372,7 @@ class Session:
 
     def _for_statement(self, topic: str, table: TopicTable) -> TopicTable:
         """Return the table with those columns as text that the current statement reads as text."""
-        if names := [name for name, it in fields_of(table).items() if it.as_text and self._is_text(name)]:
+        if names := [name for name, it in fields_of(table).items() if it.as_text and name in self._as_text]:
             self._tables.append(table := with_text(table, names))
         self._in_views[topic] = table
         return table
@@ -353,12 +393,14 @@ class Session:
         self._database.execute(f"create or replace view {schema}.{quoted(topic)} as from {quoted(source)}")
 
     def _result(self, relation: duckdb.DuckDBPyRelation, *, as_json: bool) -> Result:
-        """Return a relation's result. DuckDB formats the values, so that no digits are lost."""
+        """Return a relation's result. DuckDB formats the values, so that no digits are lost. Nested ones
+        are JSON in every format.
+        """
         types = list(map(str, relation.types))
         is_numeric = [each in ("FLOAT", "DOUBLE") or bool(_EXACT_NUMBER.fullmatch(each)) for each in types]
         cells = (
             f"to_json(#{number})::varchar"
-            if as_json and not _EXACT_NUMBER.fullmatch(each)
+            if (as_json and not _EXACT_NUMBER.fullmatch(each)) or _NESTED.match(each)
             else f"#{number}::varchar"
             for number, each in enumerate(types, 1)
         )
@@ -389,7 +431,8 @@ class Session:
             if failure is not None:
                 raise as_command_error(failure) from failure
             is_usage = isinstance(error, duckdb.ParserException | duckdb.BinderException)
-            message = "\n".join([str(error), *self._advice(error)])
+            advice = self._advice(error)  # It replaces DuckDB's long list of candidate functions.
+            message = "\n".join([str(error).partition("\n")[0], *advice]) if advice else str(error)
             raise CommandError(message, ExitCode.USAGE if is_usage else ExitCode.FAILED) from error
 
     def _advice(self, error: Exception) -> list[str]:

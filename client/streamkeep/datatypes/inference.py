@@ -47,7 +47,7 @@ _OTHER_NUMBER = re.compile(
 """Matches a number with thousands marks, a decimal comma, a currency sign or a percent sign."""
 _MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\.?"
 _OTHER_TIME = re.compile(
-    r"(\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4}|\d\d?[-/]\d\d?[-/]\d\d"
+    r"(\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4}|\d\d?[-/]\d\d?[-/]\d\d|\d\d\.\d\d\.\d\d"
     rf"|([a-z]{{3,9}},? )?(\d\d?[- /]{_MONTH}[- /]|{_MONTH} \d\d?,? )\d{{2,4}})([T ,:]+\d\d?:\d\d.{{0,50}})?"
     r"|\d\d?:\d\d(:\d\d([.,]\d+)?)? ?([AP]M|Z|[-+][\d:]+)?",
     re.ASCII | re.IGNORECASE,
@@ -99,6 +99,18 @@ class Shape:
         self._expected: ColumnType | None = None
         self._scale = self._whole_digits = 0
         self._needs_nanoseconds = self._exceeds_nanoseconds = False
+
+    @classmethod
+    def of_all(cls, shapes: Iterable[Shape]) -> Shape:
+        """Return the shape of the values of all these shapes, which must have no nested ones."""
+        whole = cls()
+        for each in shapes:
+            whole._kinds |= each._kinds
+            whole._scale = max(whole._scale, each._scale)
+            whole._whole_digits = max(whole._whole_digits, each._whole_digits)
+            whole._needs_nanoseconds |= each._needs_nanoseconds
+            whole._exceeds_nanoseconds |= each._exceeds_nanoseconds
+        return whole
 
     @property
     def is_known(self) -> bool:
@@ -313,8 +325,11 @@ class Shape:
         return map_type(TEXT if key == ANY or (key.kind == "decimal" and not key.size) else key, item)
 
     def _part_type(self) -> ColumnType | None:
-        """Return the type of a member or item. A mixture is JSON where a schema gives the rest a type."""
-        return self._exact_type() or (JSON if self._expected else None)
+        """Return the type of a member or item. A mixture is JSON where a schema gives the rest a type, and
+        so is an object that has always been empty.
+        """
+        is_empty = self._kinds == {"object"} and not self.members
+        return self._exact_type() or (JSON if self._expected or is_empty else None)
 
     def _time_type(self, kinds: set[str]) -> ColumnType | None:
         for kind in ("date", "time", "local_timestamp", "timestamp"):

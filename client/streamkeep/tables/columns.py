@@ -38,6 +38,7 @@ class Field:
 
     The type is NULL if the sample had only nulls, and the column is then text. `as_text` is the same field
     as text, if it has a richer type although JSON has its values as strings, arrays or objects.
+    `is_stored_text` says that its type was inferred from JSON which `_value` has as text.
     """
 
     name: str
@@ -45,6 +46,7 @@ class Field:
     origin: Origin
     lookalikes: tuple[Lookalike, ...] = ()
     as_text: Field | None = None
+    is_stored_text: bool = False
 
     @property
     def arrow_type(self) -> pa.DataType:
@@ -87,6 +89,7 @@ class Sample:
         self._values, self._keys = Shape(is_basic=self._formats.is_basic), Shape(depth=1)
         self._texts = Shape(is_basic=True)
         """The shape of the values' whole texts, which may be bare numbers or times."""
+        self._has_schemas = False
         self._untyped_keys: ColumnType | None = None
         """TEXT or BINARY, once the sample has a key without a schema."""
 
@@ -105,6 +108,7 @@ class Sample:
                 objects.append(fields)
                 schemas[id(column_type)] = column_type
         for column_type in filter(None, schemas.values()):
+            self._has_schemas = True
             if column_type.kind == "struct":
                 self._values.expect(column_type)
         has_writer_types = not self._formats.is_basic and id(None) in schemas
@@ -166,6 +170,10 @@ class Sample:
         by_name = {
             name: _field(name, each, each.column_type()) for name, each in self._values.members.items()
         }
+        if not self._has_schemas and self._value_type != BINARY:
+            by_name = {
+                name: replace(it, is_stored_text=it.origin == "inferred") for name, it in by_name.items()
+            }
         by_name |= {name: Field(name, each, "declared") for name, each in self._declared.items()}
         fields = {column: by_name[name] for name, column in _column_names(list(by_name)).items()}
         if self._key_type:

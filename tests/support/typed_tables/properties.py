@@ -32,7 +32,7 @@ from streamkeep.connect.schemas import schema_decoder
 from streamkeep.serializers.registry import JsonView, RegistrySerializer
 from streamkeep.tables import ColumnError, TopicTable
 from tests.support.typed_tables.routes_in import REGISTRY_ROUTES, ROUTES_IN, json_records, json_value, produce
-from tests.support.typed_tables.values import comparable, from_database, random_table
+from tests.support.typed_tables.values import comparable, from_database, random_table, storage_values
 
 
 @dataclass
@@ -55,9 +55,7 @@ class World:
         return JsonView(RegistrySerializer(self.registry.url))
 
     def session(self):
-        options = Options(
-            str(self.folder), table_options={"value_serializer": self.view()}, shows_stored_text=True
-        )
+        options = Options(str(self.folder), table_options={"value_serializer": self.view()})
         return Session(self.client, [self.topic], options)
 
     @contextmanager
@@ -214,7 +212,28 @@ def _as_text(world, rng):
     return table
 
 
-QUERY_ROUTES = {"JSON": _as_json, "text": _as_text}
+def _as_nested_json(world, rng):
+    """Objects and arrays whose types are all inferred."""
+
+    def nested(value, kind):
+        if value is None:
+            return None
+        if pa.types.is_struct(kind):
+            return {each.name: nested(value[each.name], each.type) for each in kind}
+        return (
+            [nested(it, kind.value_type) for it in value]
+            if pa.types.is_list(kind)
+            else json_value(value, kind)
+        )
+
+    table = random_table(rng, ["int8", "boolean", "date", "instant", "local", "struct", "struct", "list"])
+    columns = [[nested(each, column.type) for each in storage_values(column)] for column in table.columns]
+    rows = (dict(zip(table.schema.names, row, strict=True)) for row in zip(*columns, strict=True))
+    produce(world, [json.dumps(each).encode() for each in rows])
+    return table
+
+
+QUERY_ROUTES = {"JSON": _as_json, "nested JSON": _as_nested_json, "text": _as_text}
 _QUERIES = [
     "select id from {t} where {x} {op} {one} order by id",
     "select id from {t} where not ({one} {op} {x}) order by id",
@@ -226,20 +245,61 @@ _QUERIES = [
     "with w as (select id, {x} as y from {t}) select id from w where y <= (select min(y) from w) order by id",
     "select id, rank() over (order by {x}) from {t} order by id",
     "select l.id, r.id from {t} l join {t} r on l.{x} {op} r.{x} order by l.id, r.id",
+    "select id from (select * from {t}) where {x} {op} {one} order by id",
+    "with w as (select * exclude (id), id from {t} where {x} {op} {one}) select id from w order by {x}, id",
+    "select id from {t} o where exists (from {t} i where i.{x} {op} o.{x} and i.id <> o.id) order by id",
 ]
 _COUNTS = ["select count(distinct {x}), count({x}) from {t}"]
 
 
+def _leaves(path, kind):
+    """Yield an expression and the type for each scalar in a column, with the first item for a list's."""
+    if pa.types.is_struct(kind):
+        for each in kind:
+            yield from _leaves(f"{path}.{each.name}", each.type)
+    elif pa.types.is_list(kind) or pa.types.is_large_list(kind):
+        yield from _leaves(f"{path}[1]", kind.value_type)
+    elif not pa.types.is_nested(kind):
+        yield path, kind
+
+
+def _rows(session, query):
+    return list(chain.from_iterable(next(session.run(query)).chunks))
+
+
+def _check_independence(rng, session, table, sent):
+    """Another selected column or an `order by` changes neither the matching rows nor how they are printed."""
+    column, other = (rng.choice(sent.schema.names) for _ in "12")
+    leaf = rng.choice([path for path, _ in _leaves(column, sent[column].type)] or [column])
+    uses = [column, leaf, f"({leaf})::varchar", f"{column}::varchar", f"{leaf} || ''"]
+    uses += [f"{column}->>'x'", f"{column}.*"] if pa.types.is_struct(sent[column].type) else []
+    scalars = [each for each in uses if not each.endswith("*")]
+    shown, tested = rng.choice(scalars), rng.choice(scalars)
+    source = rng.choice([table, f"(select * from {table})", f"(select id, {column}, {other} from {table})"])
+    query = "select id, " + shown + "{} from " + source + " where ({})::varchar >= {} {}"
+    try:
+        texts = [each for (each,) in _rows(session, f"select ({tested})::varchar from {source}") if each]
+        bound = "'" + rng.choice(texts or [""]).replace("'", "''") + "'"
+        alone = sorted(_rows(session, query.format("", tested, bound, "")))
+    except CommandError:  # The sample has no value that shows the member.
+        return "refused"
+    for more in (f", {other}", f", {rng.choice(uses)}", f", count({column}) over ()", ", *", ""):
+        ending = "" if more else f"order by {rng.choice([*scalars, '2', 'all'])}"
+        try:
+            beside = _rows(session, longer := query.format(more, tested, bound, ending))
+        except CommandError:
+            continue
+        assert sorted(row[:2] for row in beside) == alone, f"{longer}\n{sent.schema}\n{beside}\n{alone}"
+    return "equal"
+
+
 def _random_query(rng, database, sent, route):
     """Return a query in which `{t}` stands for the table, or None if the table has nothing to compare."""
-    if not (
-        names := [
-            each.name for each in sent.schema if each.name != "id" and not pa.types.is_nested(each.type)
-        ]
-    ):
+    leaves = [leaf for each in sent.schema if each.name != "id" for leaf in _leaves(each.name, each.type)]
+    if not leaves:
         return None
-    column = rng.choice(names)
-    texts = [each for (each,) in database.sql(f"select {column}::varchar from original").fetchall() if each]
+    column, kind = rng.choice(leaves)
+    texts = [each for (each,) in database.sql(f"select ({column})::varchar from original").fetchall() if each]
     if not texts:
         return None
     one, two = (
@@ -247,9 +307,12 @@ def _random_query(rng, database, sent, route):
     )
     # A placeholder is a value until its column is declared, so the text route counts none.
     query = rng.choice(_QUERIES if route == "text" else _QUERIES + _COUNTS)
-    if pa.types.is_decimal(kind := sent[column].type) and kind.precision < 20 and rng.random() < 0.3:
+    if pa.types.is_decimal(kind) and kind.precision < 20 and rng.random() < 0.3:
         total = database.sql(f"select sum({column})::varchar from original").fetchall()[0][0]
         query = f"select sum({{x}})::varchar = '{total}' or sum({{x}}) = {total} from {{t}}"
+    if (member := re.fullmatch(r"(\w)\.(\w)", column)) and rng.random() < 0.3:
+        query = f"select id from (select id, {member[1]}.* from {{t}}) where {member[2]} {{op}} {{one}}"
+        query += " order by id"
     return query.format(t="{t}", x=column, op=rng.choice(["<", "<=", "=", "<>", ">", ">="]), one=one, two=two)
 
 
@@ -267,12 +330,12 @@ def check_queries(world, seed, route, queries=6):
                 ).fetchall()
                 session._warnings.clear()
                 try:
-                    found = list(
-                        chain.from_iterable(next(session.run(query.format(t=f'"{world.topic}"'))).chunks)
-                    )
+                    found = _rows(session, query.format(t=f'"{world.topic}"'))
                     told = [*session.warnings(), *(each.getMessage() for each in warnings)]
                 except CommandError as error:
                     found, told = None, [error.message]
                 is_told = any(re.search("'[abc]'", each) for each in told)
                 assert found == rows or is_told, f"{query}\n{sent.schema}\n{found}\n{rows}\n{told}"
                 world.outcomes[route, "query", "equal" if found == rows else "warned"] += 1
+            outcome = _check_independence(rng, session, f'"{world.topic}"', sent)
+            world.outcomes[route, "longer query", outcome] += 1

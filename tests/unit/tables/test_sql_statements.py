@@ -121,3 +121,31 @@ def test_the_file_of_a_copy_statement_is_not_converted(session, tmp_path):
     (tmp_path / "a.csv").write_text("n\n1\n")
     rows(session, "create table t (n int); copy t from 'a.csv'; copy t from 'a.csv'; copy t to 'a.csv'")
     assert (tmp_path / "a.csv").read_text() == "n\n1\n1\n"
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "kind", "values", "warning"),
+    [
+        ("9", "", "BIGINT", ["9", None], ""),
+        ("9", "n/a", "BIGINT", ["9", None], ""),
+        ("9", "1,5", "DOUBLE", ["9.0", "1.5"], ""),
+        ("1,50", "01234", "VARCHAR", ["1,50", "01234"], "in different files"),
+        ("7", "89490200001234567891", "DECIMAL(38,0)", ["7", "89490200001234567891"], ""),
+        ("25.03.2024", "2024-03-26 08:00", "TIMESTAMP", ["2024-03-25 00:00:00", "2024-03-26 08:00:00"], ""),
+        ("25/03/2024", "01/02/2024", "VARCHAR", ["25/03/2024", "01/02/2024"], "could be"),
+        ("25.03.24", "01.04.24", "VARCHAR", ["25.03.24", "01.04.24"], "without guessing"),
+        ("25-03-24", "01-04-24", "VARCHAR", ["25-03-24", "01-04-24"], "without guessing"),
+    ],
+)
+def test_a_csv_column_has_one_type_in_all_files(session, tmp_path, first, second, kind, values, warning):  # noqa: PLR0917
+    (tmp_path / "1.csv").write_bytes(f'item;"Price\n(EUR)"\r\ntea;{first}\r\n'.encode())
+    (tmp_path / "2.csv").write_bytes(f'"price\n(EUR)";item\n{second};pot\n'.encode())
+    assert rows(session, "select #2, typeof(#2) from '?.csv'") == [(each, kind) for each in values]
+    assert [warning in each for each in session.warnings()] == [True] * bool(warning)
+
+
+def test_an_empty_csv_column_takes_the_type_of_the_one_that_it_is_united_with(session, tmp_path):
+    (tmp_path / "a.csv").write_text("item,n\ntea,9\npot,80\n")
+    (tmp_path / "b.csv").write_text("item,n\ncup,\n")
+    assert rows(session, "select max(n) from (from 'a.csv' union all from 'b.csv')") == [("80",)]
+    assert rows(session, "select count(*) from 'b.csv' where n like 'a%' or n = 'b' or n > 1") == [("0",)]

@@ -36,9 +36,7 @@ def view(registry):
 def session_of(cluster, client, view, tmp_path):
     def session_of(values, keys=None, **options):
         put(client, topic := cluster.topic(), values, keys=keys)
-        options = Options(
-            str(tmp_path), table_options={"value_serializer": view, **options}, shows_stored_text=True
-        )
+        options = Options(str(tmp_path), table_options={"value_serializer": view, **options})
         sessions.append(session := Session(client, [topic], options))
         return session, lambda sql: rows(session, sql.replace("TOPIC", f'"{topic}"'))
 
@@ -50,7 +48,7 @@ def session_of(cluster, client, view, tmp_path):
 
 def avro(registry, schema, value):
     fastavro.schemaless_writer(out := io.BytesIO(), schema, value)
-    return registry.add("s", json.dumps(schema)).to_bytes(5) + out.getvalue()
+    return registry.add(json.dumps(schema), json.dumps(schema)).to_bytes(5) + out.getvalue()
 
 
 def record(**fields):
@@ -102,19 +100,67 @@ def test_queries_that_take_times_and_objects_for_text_still_run(session_of):
     assert run("select s->>'x', s.x, l->>0 from TOPIC where paid < '2024-03-25 09:00'") == [("a", "a", "1")]
     assert not session.warnings()
     assert run("select substr(paid, 11, 1) from TOPIC where paid like '2024-03%'") == [("T",)]
+    assert not session.warnings()
+    assert run("select paid like '%T08%' from (select paid from TOPIC)") == [("true",)]
     assert "read paid as text" in session.warnings()[0]
     assert run("select count(*) from TOPIC where paid < '2025' and s.x = 'a'") == [("1",)]
     assert run("select hour(paid) from TOPIC") == [("8",)]
 
 
-def test_a_field_that_is_only_shown_is_printed_as_it_is_stored(session_of):
-    stored, typed = "2024-03-25T10:00:00+02:00", "2024-03-25 08:00:00+00"
-    _, run = session_of([b'{"paid": "%b", "s": {"x": 1}}' % stored.encode()])
-    assert run("select * from TOPIC where _offset = 0")[0][:2] == (stored, '{"x":1}')
-    assert run("select t.paid, s.x from TOPIC t order by _offset") == [(stored, "1")]
-    for rest in ("order by 1", "order by p", "group by all", "where hour(paid) = 8"):
-        assert run(f"select paid as p from TOPIC {rest}") == [(typed,)]
+def test_a_field_is_printed_alike_whatever_else_the_query_does(session_of):
+    session, run = session_of([b'{"paid": "2024-03-25T10:00:00+02:00", "s": {"x": 1}}'])
+    for rest in ("", "order by 1", "group by all", "where hour(paid) = 8", "where paid like '%T10%'"):
+        assert run(f"select paid, s from TOPIC {rest}") == [("2024-03-25 08:00:00+00", '{"x":1}')]
+    assert run("select s.* from TOPIC") == [("1",)] and not session.warnings()
     assert run("describe TOPIC")[0][1] == "TIMESTAMP WITH TIME ZONE"
+
+
+def test_a_condition_on_stored_text_matches_whatever_else_is_selected(session_of):
+    _, run = session_of([b'{"p": {"at": "2024-03-25T%02d:30:00Z", "n": 1}}' % each for each in range(24)])
+    for table in ("TOPIC", "(from TOPIC)", "(with w as (select *, 1 as one from TOPIC) from w) o"):
+        assert run(f"select count(*), sum(p.n) from {table} where p->>'at' >= '2024-03-25T12'") == [
+            ("12", "12")
+        ]
+    assert run("select count(*) from (select p from TOPIC) where p->>'n' = '1'") == [("24",)]
+    assert run("select list_transform([1], lambda p: p::varchar) from TOPIC limit 1") == [('["1"]',)]
+    assert run("select column_name from (describe select p->>'at' from TOPIC)") == [("(p ->> 'at')",)]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "select q->>'at' from (select p as q from TOPIC)",
+        "select p.at::varchar from TOPIC group by p",
+        "select p['at'] || '' from TOPIC",
+    ],
+)
+def test_text_that_cannot_be_the_stored_one_gives_a_warning(session_of, sql):
+    session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z"}}'])
+    assert run(sql) == [("2024-03-25 08:00:00+00",)] and "_value->>'p'" in session.warnings()[0]
+
+
+def test_a_member_is_not_taken_for_its_namesake_in_another_column(session_of):
+    session, run = session_of([b'{"before": {"price": "9"}, "after": {"price": 1, "more": {"none": {}}}}'])
+    assert run("select max(after.price) from TOPIC") == [("1",)] and not session.warnings()
+    run("select max(before.price) from TOPIC")
+    assert "'price' in 'before'" in session.warnings()[0]
+
+
+@pytest.mark.parametrize("types", ["full", "basic"])
+def test_old_records_have_the_newest_names_and_defaults_and_their_branch(registry, session_of, types):
+    def written(fields, value):
+        schema = [{"type": "record", "name": each, "fields": fields} for each in ("Paid", "Refunded")]
+        return RegistrySerializer(registry.url, f"history-{types}", schema).encode(value)
+
+    old = written(
+        [{"name": "amt", "type": "int"}, {"name": "x", "type": "int"}], ("Refunded", {"amt": 10, "x": 1})
+    )
+    amount, shop = {"name": "amount", "type": "long", "aliases": ["amt"]}, {"name": "shop", "type": "string"}
+    new = written([amount, shop | {"default": "web"}], ("Paid", {"amount": 5, "shop": "a"}))
+    session, run = session_of([old, new], types=types)
+    found = run("select _branch, amount, shop, x from TOPIC order by _offset")
+    assert found == [("Refunded", "10", "web", "1"), ("Paid", "5", "a", None)] and not session.warnings()
+    assert run("select _value from TOPIC where _offset = 0") == [('{"Refunded":{"amt":10,"x":1}}',)]
 
 
 def test_a_query_that_takes_fields_for_text_has_the_answer_of_the_basic_types(session_of):
@@ -131,18 +177,17 @@ def test_a_query_that_takes_fields_for_text_has_the_answer_of_the_basic_types(se
         "select j.key from TOPIC o, json_each(o.s) j order by j.key",
         "select string_agg(t, ',') from TOPIC",
         "select s->>'at', count(*) from TOPIC where n = 1 group by all",
-        "select t, l from (from TOPIC) where n = 1",
-        "with a as (select n, s as r from TOPIC), b as (from a) select r from b order by n",
+        "select t::varchar, l from (from TOPIC) where n = 1",
+        "with a as (from TOPIC), b as (from a) select s::varchar from b order by n",
     ):
         assert run(sql) == basic(sql), sql
 
 
-@pytest.mark.parametrize("source", ["TOPIC", "(select t, s from TOPIC)"])
-def test_an_export_to_csv_has_the_stored_text(session_of, tmp_path, source):
+def test_an_export_has_the_stored_text_of_what_it_casts(session_of, tmp_path):
     _, run = session_of([b'{"t": "2024-03-25T10:00:00+02:00", "s": {"x": 1}}'])
-    path = tmp_path / "out.csv"
-    ((text,),) = run(f"copy {source} to '{path}' (header false); select content from read_text('{path}')")
-    assert text.startswith('2024-03-25T10:00:00+02:00,"{""x"":1}"')
+    path, query = tmp_path / "out.csv", "select t::varchar, s::varchar from TOPIC"
+    ((text,),) = run(f"copy ({query}) to '{path}' (header false); select content from read_text('{path}')")
+    assert text == '2024-03-25T10:00:00+02:00,"{""x"":1}"\n'
 
 
 @pytest.mark.parametrize("number", ["1,200.50", "1.200,50", "9,90", "$9.90", "9,90 €", "12%"])

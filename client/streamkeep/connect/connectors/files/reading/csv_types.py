@@ -28,6 +28,11 @@ _SET_DECIMAL = 'set decimal = "." or ","'
 _SET_DATE_FORMAT = 'set date_format, such as "%d/%m/%Y" or "%m/%d/%Y"'
 
 
+def kind_of(spellings: Spellings) -> str:
+    """Return the type that a column's spellings stand for, or "" if it has had no value yet."""
+    return _TYPES[spellings[0]] if spellings else ""
+
+
 class Column:
     """Infers one column's type and converts its cells."""
 

@@ -1,0 +1,291 @@
+"""Gives text operations the stored text of a field whose type was inferred. Nothing here runs a query.
+
+A column has one type in every query, and DuckDB would turn a time or a struct into other text than the record
+has. So the operand of such an operation, and nothing else, is taken from `_value`. Where that is out of
+reach, as after a subquery that leaves it out, the operation is reported instead.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+import duckdb
+
+from streamctl.sql.comparisons import TextUses, operands_of, query_of
+from streamctl.sql.conditions import Node, nodes_of, parse_tree
+from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.tables.columns import Field
+from streamkeep.tables.topic_table import quoted
+
+Fields = Mapping[str, Field]
+
+_READS_JSON = re.compile(
+    r"->>?|from_json(_strict)?|json(_(extract.*|value|exists|keys|type|valid|structure|array_length"
+    r"|each|tree|contains|transform.*|pretty))?"
+)
+_EXTRACTS = re.compile(r"->>?|json_(extract.*|value)")
+_TAKES_TEXT = re.compile(
+    r"!?~~[~*]?|(not_)?i?like_escape|regexp_.*|substr(ing)?|left|right|(starts|ends)_with|\^@|prefix|suffix"
+    r"|split(_part)?|str(ing)?_split.*|replace|lower|upper|[lr]?trim|[lr]pad|(try_)?strptime|strpos|instr|position"
+    r"|md5|sha\d+"
+)
+"""The functions that take only text. DuckDB refuses another type as their first argument."""
+_TAKES_TEXT_OR_LIST = ("len", "length", "contains", "array_slice", "array_extract")
+_TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "JSON")
+_PLAIN = ("text", "null", "json", "integer", "double", "float", "decimal", "boolean")
+_SAME_TEXT = (*_PLAIN, "date", "uuid")
+_NOT_EXPRESSIONS = ("cte_map", "subquery")
+
+
+class _Operand(NamedTuple):
+    expression: Node
+    may_be_nested: bool = True
+    """Whether the operation takes a list or a struct for text too."""
+    is_converted: bool = True
+    """Whether DuckDB converts another type to text without an error."""
+
+
+def with_stored_text(
+    database: duckdb.DuckDBPyConnection,
+    sql: str,
+    topic_of: Callable[[Node], Fields | None],
+    *,
+    is_lenient: bool,
+) -> str:
+    """Return the statement in which text operations read `_value`. `topic_of` returns the fields of a table
+    that is a topic. With `is_lenient`, a record that is not JSON gives NULL.
+    """
+    query = query_of(sql)
+    try:
+        tree = parse_tree(database, query)
+        nodes = list(nodes_of(tree))
+        rewriter = _Rewriter(database, nodes, topic_of, is_lenient=is_lenient)
+        if not sum(rewriter.rewrite(each) for each in nodes if each.get("type") == "SELECT_NODE"):
+            return sql
+        return sql.replace(query, _text_of(database, tree), 1)
+    except RecursionError:
+        return sql
+
+
+def reads_converted_text(nodes: list[Node], uses: TextUses, column_type: ColumnType) -> bool:
+    """Return whether a statement takes DuckDB's text of a column or its parts."""
+    if column_type.kind in _SAME_TEXT:
+        return False
+    parts = set(_converted_parts(column_type))
+    holders = uses.names_in(nodes)
+    for node in nodes:
+        for operand in _text_operands(node):
+            path = _path_of(operand.expression)
+            if not operand.is_converted or holders.isdisjoint(path):
+                continue
+            keys = _extracted_keys(node)
+            last = [*path, *keys][-1]
+            if last in holders | parts or (keys and not last.isidentifier() and _has_times(column_type)):
+                return True
+    return False
+
+
+class _Rewriter:
+    def __init__(
+        self,
+        database: duckdb.DuckDBPyConnection,
+        nodes: list[Node],
+        topic_of: Callable[[Node], Fields | None],
+        *,
+        is_lenient: bool,
+    ) -> None:
+        self._database, self._topic_of, self._is_lenient = database, topic_of, is_lenient
+        self._ctes = [each for node in nodes for each in (node.get("cte_map") or {}).get("map", ())]
+
+    def rewrite(self, select: Node) -> bool:
+        """Replace the operands in one SELECT, but not in its subqueries. Return whether there were any."""
+        if not (found := list(self._stored_operands(select))):
+            return False
+        replaced = {id(expression) for expression, _ in found}
+        for item in select["select_list"]:  # A result's column is named after its expression.
+            if not item["alias"] and not replaced.isdisjoint(map(id, nodes_of(item))):
+                tree = parse_tree(self._database, "select 1")
+                tree["statements"][0]["node"]["select_list"] = [item]
+                item["alias"] = _text_of(self._database, tree).removeprefix("SELECT ")
+        for expression, (table, *path) in found:
+            pointer = "".join(f"/{each.replace('~', '~0').replace('/', '~1')}" for each in path).replace(
+                "'", "''"
+            )
+            stored = f"json_extract_string({quoted(table) + '.' if table else ''}_value, '{pointer}')"
+            tree = parse_tree(
+                self._database, f"select try({stored})" if self._is_lenient else f"select {stored}"
+            )
+            expression.clear()
+            expression.update(tree["statements"][0]["node"]["select_list"][0])
+        return True
+
+    def _stored_operands(self, select: Node) -> Iterator[tuple[Node, tuple[str, ...]]]:
+        """Yield each operand that names an inferred field, with its table's name and its path."""
+        nodes = list(_own_nodes(select))
+        if not (operands := [each for node in nodes for each in _text_operands(node)]):
+            return
+        tables = [(_alias_of(each), self._fields_of(each)) for each in _tables(select["from_table"])]
+        hidden = {
+            name.lower() for node in nodes for name in (*node.get("using_columns", ()), *_parameters(node))
+        }
+        keys = [found[0] for each in _group_keys(select) if (found := _resolve(each, tables))]
+        per_row = {id(each) for part in ("where_clause", "from_table") for each in nodes_of(select[part])}
+        for operand in operands:
+            found = _resolve(operand.expression, tables)
+            if found is None or operand.expression["column_names"][0].lower() in hidden:
+                continue
+            path, column_type = found
+            is_grouped = id(operand.expression) not in per_row and any(path[: len(it)] == it for it in keys)
+            is_text = operand.may_be_nested or not column_type.children
+            if column_type.kind not in _PLAIN and is_text and not is_grouped:
+                yield operand.expression, path
+
+    def _fields_of(self, table: Node, depth: int = 0) -> Fields | None:
+        """Return the fields of a topic, also through queries that start with `select *` from it alone."""
+        if table.get("column_name_alias") or depth > len(self._ctes) + 10:
+            return None
+        query = table["subquery"]["node"] if table["type"] == "SUBQUERY" else None
+        if table["type"] == "BASE_TABLE":
+            topic = self._topic_of(table)
+            ctes = [it["value"] for it in self._ctes if it["key"].lower() == table["table_name"].lower()]
+            if not ctes or table.get("schema_name"):
+                return topic
+            query = (
+                ctes[0].get("query_node")
+                if len(ctes) == 1 and not (topic or ctes[0].get("aliases"))
+                else None
+            )
+        if (
+            not query
+            or query["type"] != "SELECT_NODE"
+            or (first := query["select_list"][0])["class"] != "STAR"
+        ):
+            return None
+        changes = ("columns", "expr", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list")
+        is_whole = not any(map(first.get, changes))
+        return self._fields_of(query["from_table"], depth + 1) if is_whole else None
+
+
+def _resolve(
+    expression: Node, tables: list[tuple[str, Fields | None]]
+) -> tuple[tuple[str, ...], ColumnType] | None:
+    """Return the table and the path of the stored field that an expression names, and its type."""
+    if not (names := [each.lower() for each in expression.get("column_names", ())]):
+        return None
+    if len(names) > 1 and (named := [each for each in tables if each[0].lower() == names[0]]):
+        tables, names = named, names[1:]
+    found = [
+        (it, field)
+        for it, fields in tables
+        for name, field in (fields or {}).items()
+        if name.lower() == names[0]
+    ]
+    if len(found) != 1 or not found[0][1].is_stored_text:
+        return None
+    path, column_type = [found[0][0], found[0][1].name], found[0][1].type
+    for name in names[1:]:
+        if (member := next((each for each in column_type.names if each.lower() == name), None)) is None:
+            return None
+        path.append(member)
+        column_type = column_type.members[member]
+    return tuple(path), column_type
+
+
+def _text_operands(node: Node) -> list[_Operand]:
+    """Return the operands that an expression takes for text or JSON."""
+    kind, name = node.get("class"), str(node.get("function_name", "")).lower()
+    if kind == "CAST":
+        target = str((node.get("type_expr") or {}).get("type_name", "")).upper()
+        return [_Operand(node["child"])] if target in _TEXT_TYPES else []
+    if kind == "LAMBDA":
+        return [] if _parameters(node) else [_Operand(node["lhs"])]
+    operands = operands_of(node) if kind in ("FUNCTION", "OPERATOR", "WINDOW") else []
+    return _text_arguments(name or str(node.get("type")).lower(), operands) if operands else []
+
+
+def _text_arguments(name: str, operands: list[Node]) -> list[_Operand]:
+    if name in ("||", "concat", "concat_ws"):  # Without a string, they may join lists.
+        has_string = any((each.get("literal") or {}).get("kind") == "STRING" for each in operands)
+        return [_Operand(each, may_be_nested=has_string) for each in operands]
+    if name in _TAKES_TEXT_OR_LIST:
+        # Text with a quote is JSON, and not an item of a list.
+        is_json = name == "contains" and '"' in _literal_of(operands[-1])
+        return [_Operand(operands[0], may_be_nested=is_json, is_converted=is_json)]
+    if name == "string_agg" or _READS_JSON.fullmatch(name):
+        return [_Operand(operands[0])]
+    return [_Operand(operands[0], is_converted=False)] if _TAKES_TEXT.fullmatch(name) else []
+
+
+def _parameters(node: Node) -> list[str]:
+    """Return a lambda's parameters. One that ignores them is really the JSON operator `->`."""
+    if node.get("class") != "LAMBDA":
+        return []
+    left, right = (
+        {it["column_names"][0] for it in nodes_of(node[side]) if "column_names" in it}
+        for side in ("lhs", "expr")
+    )
+    return sorted(left) if left & right else []
+
+
+def _own_nodes(part: object) -> Iterator[Node]:
+    if isinstance(part, dict):
+        yield part
+        part = [each for key, each in part.items() if key not in _NOT_EXPRESSIONS]
+    for each in part if isinstance(part, list) else ():
+        yield from _own_nodes(each)
+
+
+def _tables(table: Node) -> list[Node]:
+    is_join = table.get("type") == "JOIN" and table.get("ref_type") != "NATURAL"
+    return [*_tables(table["left"]), *_tables(table["right"])] if is_join else [table]
+
+
+def _alias_of(table: Node) -> str:
+    return str(table.get("alias") or table.get("table_name") or "")
+
+
+def _group_keys(select: Node) -> list[Node]:
+    """Return the expressions that a query may group by. A group has no stored text."""
+    is_grouped = select["group_expressions"] or select.get("aggregate_handling") != "STANDARD_HANDLING"
+    return [*select["group_expressions"], *select["select_list"]] if is_grouped else []
+
+
+def _path_of(expression: Node) -> list[str]:
+    """Return the names by which an expression reaches a column or a part of one, in lower case."""
+    if expression.get("type") in ("ARRAY_EXTRACT", "STRUCT_EXTRACT", "OPERATOR_COALESCE"):
+        first, *rest = operands_of(expression)
+        key = _literal_of(rest[0]).lower() if rest and expression["type"] != "OPERATOR_COALESCE" else ""
+        return _path_of(first) + [key] * key.isidentifier()
+    return [each.lower() for each in expression.get("column_names", ())]
+
+
+def _extracted_keys(node: Node) -> list[str]:
+    """Return the last key of the path of a JSON extraction, or "?" if it is computed."""
+    if node["class"] != "LAMBDA" and not _EXTRACTS.fullmatch(str(node.get("function_name", "")).lower()):
+        return []
+    path = _literal_of(node["expr"] if node["class"] == "LAMBDA" else operands_of(node)[-1])
+    return [re.split(r"[./]", path)[-1].strip('"').lower() or "?"]
+
+
+def _literal_of(expression: Node) -> str:
+    return str((expression.get("literal") or {}).get("text", ""))
+
+
+def _converted_parts(column_type: ColumnType) -> Iterator[str]:
+    yield from (name.lower() for name, each in column_type.members.items() if each.kind not in _SAME_TEXT)
+    for each in column_type.children:
+        yield from _converted_parts(each)
+
+
+def _has_times(column_type: ColumnType) -> bool:
+    if column_type.children:
+        return any(map(_has_times, column_type.children))
+    return column_type.kind not in _SAME_TEXT
+
+
+def _text_of(database: duckdb.DuckDBPyConnection, tree: Node) -> str:
+    ((sql,),) = database.execute("select json_deserialize_sql(?)", [json.dumps(tree)]).fetchall()
+    return str(sql)
