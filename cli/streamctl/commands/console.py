@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from streamctl.contexts.registry_flags import optional_registry, registry_flags
 from streamctl.errors import CommandError
 from streamctl.invocation import (
     REQUEST_TIMEOUT_S,
@@ -67,6 +68,7 @@ def _console_options(function: F) -> F:
 
 @click.command()
 @_console_options
+@registry_flags
 @cluster_options
 @pass_invocation
 def console(invocation: Invocation, /, *, no_browser: bool, **flags: Any) -> None:
@@ -145,7 +147,7 @@ def _options(
             port,
             read_only=target.is_dangerous if read_only is None else read_only,
             sql=(_has_sql() and not flags["login"]) if sql is None else sql,
-            registry=target.registry,
+            registry=optional_registry(invocation),
             **flags,
         )
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from streamctl.contexts.registry_flags import optional_registry, registry_flags
 from streamctl.errors import CommandError
 from streamctl.escaping import escape_line, escape_text
 from streamctl.invocation import Invocation, pass_invocation, rows_options, usage_errors
@@ -44,8 +45,9 @@ _PROGRESS_INTERVAL_S = 0.1
 @click.option(
     "--types",
     type=click.Choice(["full", "basic"]),
-    help="With basic, a field that is not declared is a number, a boolean or text. By default, fields have "
-    "their full types, but those that a SELECT only shows are printed as the records have them.",
+    default="full",
+    show_default=True,
+    help="With basic, a field that is not declared is a number, a boolean or text, as the record has it.",
 )
 @click.option(
     "--on-error",
@@ -69,6 +71,7 @@ _PROGRESS_INTERVAL_S = 0.1
     metavar="N",
     help="The most rows in a table. The other formats always have all rows.",
 )
+@registry_flags
 @rows_options
 @pass_invocation
 def sql(invocation: Invocation, /, *, query: str, memory: str, max_rows: int, **reading: Any) -> None:
@@ -111,8 +114,7 @@ def _query(
     from streamctl.sql.session import Options, Session
 
     security = security_of(invocation)
-    printing: dict[str, Any] = {"shows_stored_text": "types" not in table_options}
-    if registry := find_target(invocation).registry:
+    if registry := optional_registry(invocation):
         table_options["value_serializer"] = json_view(registry)
     with (
         showing_sdk_warnings(is_debug=invocation.debug),
@@ -123,7 +125,7 @@ def _query(
             tls=security.tls,
             credentials=security.credentials,
         ) as client,
-        Session(client, topics, Options(folder, memory_bytes, table_options, **printing)) as session,
+        Session(client, topics, Options(folder, memory_bytes, table_options)) as session,
     ):
         results = session.run(query, as_json=invocation.output in ("json", "yaml"))
         pieces = chain.from_iterable(_formatted(each, invocation.output, max_rows) for each in results)
@@ -155,7 +157,7 @@ def _memory_bytes(text: str) -> int:
 
 
 def _table_options(
-    since: str | None, until: str | None, columns: tuple[str, ...], types: str | None, on_error: str
+    since: str | None, until: str | None, columns: tuple[str, ...], types: str, on_error: str
 ) -> dict[str, Any]:
     since_ms, until_ms = _time_ms(since, "--since"), _time_ms(until, "--until")
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
@@ -167,8 +169,7 @@ def _table_options(
         declared = parse_declarations(",".join(columns))
         Sample(declared)
     policy = "raise" if on_error == "fail" else on_error
-    options = {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy}
-    return options | ({"types": types} if types else {})
+    return {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy, "types": types}
 
 
 def _time_ms(text: str | None, option: str) -> int | None:

@@ -14,7 +14,7 @@ from streamctl.console.sessions import Session, Sessions, is_same_token
 
 LOGIN_PATH = "/login"
 STATIC_PREFIX = "/static/"
-READ_ONLY_POSTS = frozenset({LOGIN_PATH, "/logout", "/search", "/sql"})
+READ_ONLY_POSTS = frozenset({LOGIN_PATH, "/logout", "/schemas/check", "/search", "/sql"})
 """The POST routes that change nothing in the cluster."""
 MAX_FORM_BYTES = 4 << 20
 MAX_LOGIN_FORM_BYTES = 32 << 10

@@ -1,4 +1,4 @@
-"""Decides which of the schema registry's subjects a user of the console may see.
+"""Decides which of the schema registry's subjects a user of the console may see and change.
 
 The console calls the registry with its own credentials, since a user's password must not go to a registry
 that may be another product. So it applies the cluster's ACLs on subjects itself.
@@ -18,7 +18,7 @@ from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, READ, SUBJECT
 
 May = Callable[[str, str], bool]
-"""Returns whether the user may perform an operation on a subject."""
+"""Returns whether the user may perform an operation on a subject, or with "" on the whole registry."""
 
 
 async def subject_access(visit: Visit) -> May:
@@ -37,12 +37,22 @@ async def subject_access(visit: Visit) -> May:
     for each in acls:
         by_principal[each.principal].append(each)
     rules, host = Authorizer(dict(by_principal)), visit.request.client.host if visit.request.client else ""
-    return lambda operation, subject: rules.decide(principal, host, operation, SUBJECT, subject).allowed
+
+    def may(operation: str, subject: str) -> bool:
+        name = subject.removeprefix(":.:")  # Registries take this for the default context.
+        return rules.decide(principal, host, operation, SUBJECT if name else CLUSTER, name).allowed
+
+    return may
+
+
+def require(visit: Visit, may: May, operation: str, subject: str) -> None:
+    if not may(operation, subject):
+        resource = f"subject '{subject}'" if subject else "the cluster"
+        raise AuthorizationFailedError(f"{visit.session.principal} has no {operation} access to {resource}")
 
 
 def require_read(visit: Visit, may: May, subject: str) -> None:
-    if not may(READ, subject):
-        raise AuthorizationFailedError(f"{visit.session.principal} has no read access to subject '{subject}'")
+    require(visit, may, READ, subject)
 
 
 async def may_read_id(visit: Visit, schema_id: int) -> bool:

@@ -12,6 +12,8 @@ from streamkeep_local.plan import COORDINATOR, REGISTRY
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore, default_data_dir, known_data_dirs
 
+_THIS_MACHINE = ("127.0.0.1", "[::1]", "0.0.0.0")  # noqa: S104 - nothing listens here
+
 
 def chosen_stores(data_dir: Path | None) -> list[ClusterStore]:
     """Return the state files of the development clusters that a `dev` command applies to.
@@ -43,6 +45,23 @@ def registry_of(store: ClusterStore) -> dict[str, str]:
     """Return a context's options for the cluster's schema registry, or none if it has none."""
     addresses = [record.address for record in store.read() if record.role == REGISTRY]
     return {"schema_registry": f"http://{addresses[0]}"} if addresses else {}
+
+
+def registry_at(bootstrap: str) -> dict[str, str]:
+    """Like `registry_of`, for the running development cluster that has one of these addresses."""
+    asked = {_same_spelling(each) for each in bootstrap.split(",")}
+    for store in map(ClusterStore, known_data_dirs()):
+        servers = [record for record in store.read() if record.role != REGISTRY]
+        # A server's arguments have the address that it advertises.
+        named = {_same_spelling(each) for record in servers for each in (record.address, *record.arguments)}
+        if asked & named and is_running(store):
+            return registry_of(store)
+    return {}
+
+
+def _same_spelling(address: str) -> str:
+    host, _, port = address.strip().lower().rpartition(":")
+    return f"localhost:{port}" if host in _THIS_MACHINE else f"{host}:{port}"
 
 
 def running_store(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore | None:

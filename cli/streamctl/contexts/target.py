@@ -36,7 +36,6 @@ class Target(NamedTuple):
     is_local: bool = False
     misspelt: Sequence[str] = ()
     security: Mapping[str, str] = MappingProxyType({})
-    dev_registry: Mapping[str, str] = MappingProxyType({})
 
     @property
     def is_dangerous(self) -> bool:
@@ -45,7 +44,11 @@ class Target(NamedTuple):
     @property
     def registry(self) -> Mapping[str, str]:
         """The options of the schema registry of the context or the development cluster, if it has one."""
-        return self.dev_registry if self.context is None else self.context.registry
+        if self.context is not None and self.context.registry:
+            return self.context.registry
+        from streamctl.contexts.dev_cluster import registry_at
+
+        return registry_at(self.bootstrap)
 
 
 def find_target(invocation: Invocation) -> Target:
@@ -78,10 +81,9 @@ def _of_context(contexts: Contexts, name: str, source: str) -> Target:
 
 
 def _local_target() -> Target:
-    from streamctl.contexts.dev_cluster import bootstrap_of, only_running_store, registry_of
+    from streamctl.contexts.dev_cluster import bootstrap_of, only_running_store
     from streamkeep_local.security import admin_options
 
     if store := only_running_store():
-        security, registry = admin_options(store.data_dir), registry_of(store)
-        return Target(bootstrap_of(store), "dev", is_local=True, security=security, dev_registry=registry)
+        return Target(bootstrap_of(store), "dev", is_local=True, security=admin_options(store.data_dir))
     return Target(DEFAULT_BOOTSTRAP, "default", is_local=True)

@@ -1,4 +1,4 @@
-"""Finds and compares the versions of a schema registry's subjects. Every query blocks."""
+"""Finds, compares and deletes the versions of a schema registry's subjects. Every query blocks."""
 
 from __future__ import annotations
 
@@ -54,6 +54,47 @@ def newest_version(registry: RegistryAdmin, subject: str) -> Version | None:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
         return None
+
+
+def refusals(registry: RegistryAdmin, subject: str, schema: Schema) -> list[str]:
+    """Return why registering a schema would fail. It never does for one that the subject has already."""
+    with suppress(RefusedError):  # The comparison meets the same refusal, and explains it.
+        registry.look_up(subject, schema)
+        return []
+    return registry.incompatibilities(subject, schema)
+
+
+class Deletion:
+    """The versions that deleting a subject or one version removes. Raises CommandError if there are none."""
+
+    def __init__(
+        self, registry: RegistryAdmin, subject: str, version: int | None, *, permanent: bool
+    ) -> None:
+        self._registry, self._subject, self._version = registry, subject, version
+        self._live, every = registry.version_numbers(subject), registry.version_numbers(subject, deleted=True)
+        self.permanent = permanent
+        self.versions = [each for each in (every if permanent else self._live) if version in (None, each)]
+        self.what = f"subject '{subject}'" if version is None else f"version {version} of '{subject}'"
+        if not self.versions:
+            if every and version in (None, *every):
+                raise CommandError(
+                    f"{self.what} is already deleted; --permanent removes it", ExitCode.NOT_FOUND
+                )
+            raise not_found(registry, subject, version)
+
+    def make(self) -> None:
+        if set(self.versions) & set(self._live):
+            self._registry.delete(self._subject, self._version)
+        if self.permanent:
+            self._registry.delete(self._subject, self._version, permanent=True)
+
+
+def unset_level(registry: RegistryAdmin, subject: str | None) -> None:
+    """Make a subject follow the registry's compatibility level, and keep its other settings."""
+    if (others := registry.config(subject)).pop("compatibility", None):
+        registry.set_config(subject, {})
+        if others:
+            registry.set_config(subject, others)
 
 
 def version_fields(version: Version) -> dict[str, object]:

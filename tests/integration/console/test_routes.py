@@ -65,6 +65,10 @@ CASES = {
     "POST /topics/{topic}/delete": Case(OPERATORS, form={"confirm": "shop-ROLE"}, topic="shop-ROLE"),
     "GET /schemas": Case(EVERYONE),
     "GET /schema": Case("", "subject=shop-value"),  # This console has no registry; see test_schemas.py.
+    "POST /schemas/check": Case("", "subject=shop-value"),
+    "POST /schemas/register": Case("", "subject=shop-value"),
+    "POST /schemas/level": Case("", "level=FULL"),
+    "POST /schema/delete": Case("", "subject=shop-value"),
     "GET /groups": Case(EVERYONE),
     "GET /group": Case("reader operator admin", "name=shop-ROLE"),
     "POST /group/plan": Case(READERS, "name=shop-ROLE&position=end"),

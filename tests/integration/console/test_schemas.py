@@ -1,4 +1,4 @@
-"""The console shows a registry's subjects, and only to the users who may read them."""
+"""The console shows and changes a registry's subjects, for the users who have the right."""
 
 import html
 import json
@@ -88,6 +88,25 @@ def test_a_user_sees_only_the_schemas_that_the_acls_allow(log_in, user, is_liste
     assert {"Hidden" in each.text for each in pages} == {may_read}
     assert html.escape(ODD) not in listed + "".join(each.text for each in pages)
     assert visitor.get("/schema?id=3").status == 403
+
+
+def test_a_user_changes_only_the_subjects_that_the_acls_allow(cluster, log_in):
+    visitor, registry = log_in("describer"), RegistryAdmin(cluster.registry_url, timeout_ms=30_000)
+    form = {"subject": "own", "schema": '"int"', "level": "FULL", "confirm": "own", "permanent": "1"}
+    changes = ("/schemas/register", "/schemas/level", "/schema/delete")
+    assert {visitor.post(each, **form).status for each in ("/schemas/check", *changes)} == {403}
+    with blocking.Admin(cluster.bootstrap, tls=cluster.tls) as admin:
+        admin.add_acls([Acl("User:describer", "all", "subject", "own")])
+    assert visitor.post("/schemas/register", **form, references="Hidden=shop-value:1").status == 403
+    assert visitor.post("/schemas/level", level="NONE").status == 403
+    assert [visitor.post(each, **form).status for each in changes[:2]] == [303, 303]
+    assert (registry.version_numbers("own"), registry.config("own")) == ([1], {"compatibility": "FULL"})
+    assert "would accept" in visitor.post("/schemas/check", **form).text
+    for path in ("/schemas/check", "/schemas/register"):
+        assert "cannot read the data" in visitor.post(path, **form | {"schema": '"string"'}).text
+    assert visitor.post("/schema/delete", **form | {"confirm": ""}).status == 400
+    assert visitor.post("/schema/delete", **form).status == 303
+    assert "own" not in registry.subjects(deleted=True)
 
 
 def test_a_failing_registry_is_not_blamed_on_the_cluster(cluster):

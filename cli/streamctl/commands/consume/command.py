@@ -13,6 +13,7 @@ import click
 from streamctl.commands.consume.options import FRAMINGS, ConsumeOptions
 from streamctl.completion import groups as complete_group
 from streamctl.completion import topics as complete_topic
+from streamctl.contexts.registry_flags import registry_flags
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation, Seconds, cluster_options, pass_invocation
 from streamctl.ui.output import note
@@ -179,6 +180,7 @@ streamctl consume flights -g delays
     help="read_committed leaves out aborted records, and a partition ends at its first open transaction."
     " read_uncommitted prints everything.",
 )
+@registry_flags
 @cluster_options
 @pass_invocation
 def consume(invocation: Invocation, /, **asked: Any) -> None:

@@ -77,10 +77,10 @@ class ConsumeOptions:
 
     def serializers(self, invocation: Invocation) -> Serializers:
         """Return the consumer's serializers, which by default use the context's schema registry."""
+        from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
-        from streamctl.contexts.target import find_target
 
-        return json_views({} if self.is_raw or self.framing else find_target(invocation).registry)
+        return json_views({} if self.is_raw or self.framing else optional_registry(invocation))
 
     def sink(self, invocation: Invocation) -> Sink:
         """Return a sink that writes matching records to stdout in the chosen format. Raises UsageError."""

@@ -12,6 +12,7 @@ import click
 
 from streamctl.commands.produce.options import FRAMINGS, LINES, ProduceOptions
 from streamctl.completion import topics as complete_topic
+from streamctl.contexts.registry_flags import registry_flags
 from streamctl.invocation import F, Invocation, cluster_options, named_values, pass_invocation
 from streamctl.text import counted
 from streamctl.ui.output import emit, note
@@ -173,6 +174,7 @@ def _schema_options(command: F) -> F:
     help=f"Compression codec for batches: {', '.join(CODECS)}.",
 )
 @_schema_options
+@registry_flags
 @cluster_options
 @pass_invocation
 def produce(invocation: Invocation, /, *, file: Path | None, **asked: Any) -> None:

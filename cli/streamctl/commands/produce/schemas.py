@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from streamctl.commands.produce.options import ProduceOptions
+from streamctl.contexts.registry_flags import optional_registry
 from streamctl.contexts.schema_registry import json_writer, registry_admin, required_registry
-from streamctl.contexts.target import find_target
 from streamctl.errors import CommandError, ExitCode
 from streamctl.formats.schema_rows import Encoder, encoded
 from streamctl.invocation import Invocation, usage_errors
@@ -14,7 +14,7 @@ from streamctl.invocation import Invocation, usage_errors
 
 def with_schemas(invocation: Invocation, sending: ProduceOptions) -> ProduceOptions:
     """Return the options with their encoders, and with the key of -k encoded. Raises CommandError."""
-    registry = required_registry(find_target(invocation).registry)
+    registry = required_registry(optional_registry(invocation), has_flag=True)
     from streamctl.reports.schemas import find_live_version  # It needs the extra that was just checked.
 
     timeout_ms = round(invocation.request_timeout_s * 1_000)

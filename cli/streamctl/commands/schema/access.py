@@ -6,48 +6,23 @@ import signal
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import click
-
-from streamctl.context_file import REGISTRY_OPTIONS
+from streamctl.contexts.registry_flags import optional_registry, registry_flags
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
-from streamctl.invocation import EMPTY, F, Invocation, context_option, debug_option, timeout_option
+from streamctl.invocation import F, Invocation, context_option, debug_option, timeout_option
 
 if TYPE_CHECKING:
     from streamkeep.serializers.registry.admin import RegistryAdmin
 
-URL = "schema_registry"
-_GIVEN = "streamctl.schema_registry"
-_CREDENTIALS = {f"{URL}_user", f"{URL}_password_file", f"{URL}_token_file"}
 _EXPLAINED = (HTTPStatus.FORBIDDEN, HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY)
 """The statuses for which the registry's own message says all that the user needs."""
-_URL_HELP = (
-    "Use this registry instead of the context's, without the context's credentials. The other registry "
-    "options of `context add` are accepted too."
-)
-
-
-def registry_flags(command: F) -> F:
-    """Add the options that replace those of the context's registry."""
-    for name in REGISTRY_OPTIONS:
-        shown: dict[str, Any] = {"metavar": "URL", "help": _URL_HELP} if name == URL else {"hidden": True}
-        flag = f"--{name.replace('_', '-')}"
-        command = click.option(flag, expose_value=False, callback=_store, **shown)(command)
-    return command
 
 
 def registry_options(command: F) -> F:
     """Add the options of a command that talks to the registry, and not to the cluster."""
     return registry_flags(context_option(timeout_option(debug_option(command))))
-
-
-def _store(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    if value == "":
-        raise click.BadParameter(EMPTY)
-    if value is not None:
-        context.meta.setdefault(_GIVEN, {})[parameter.name] = value
 
 
 def chosen_registry(invocation: Invocation) -> Mapping[str, str]:
@@ -56,12 +31,8 @@ def chosen_registry(invocation: Invocation) -> Mapping[str, str]:
     from streamctl.contexts.schema_registry import required_registry
     from streamctl.contexts.target import find_target
 
-    given, target = click.get_current_context().meta.get(_GIVEN, {}), find_target(invocation)
-    warn_of(invocation, target)
-    stored = dict(target.registry) if given.get(URL) in (None, target.registry.get(URL)) else {}
-    if given.keys() & _CREDENTIALS:
-        stored = {name: value for name, value in stored.items() if name not in _CREDENTIALS}
-    return required_registry(stored | given, has_flag=True)
+    warn_of(invocation, find_target(invocation))
+    return required_registry(optional_registry(invocation), has_flag=True)
 
 
 def timeout_ms(invocation: Invocation) -> int:
@@ -85,7 +56,7 @@ def connected_registry(invocation: Invocation, *, is_slow: bool = False) -> Iter
 
     handlers = {number: signal.signal(number, signal.default_int_handler) for number in heeded_signals()}
     try:
-        with showing_sdk_warnings(is_debug=invocation.debug):
+        with showing_sdk_warnings(is_debug=invocation.debug), registry.reusing_connections():
             yield registry
     except RefusedError as error:
         if not error.detail or not (isinstance(error, NotRegisteredError) or error.status in _EXPLAINED):

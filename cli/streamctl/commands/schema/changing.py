@@ -11,7 +11,7 @@ from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamctl.escaping import escape_line
 from streamctl.invocation import Invocation
-from streamctl.reports.schemas import find_live_version, not_found
+from streamctl.reports.schemas import Deletion, find_live_version, refusals, unset_level
 from streamctl.reports.table import Table
 from streamctl.text import counted, id_list
 from streamctl.ui.output import emit, note
@@ -66,11 +66,14 @@ def check(
     if version is not None:
         find_live_version(registry, subject, version)
     is_new = not registry.version_numbers(subject)
-    reasons = (
-        _first_schema(registry, subject, schema)
-        if is_new
-        else registry.incompatibilities(subject, schema, version)
-    )
+    if is_new:
+        reasons = _first_schema(registry, subject, schema)
+    else:
+        reasons = (
+            registry.incompatibilities(subject, schema, version)
+            if version
+            else refusals(registry, subject, schema)
+        )
     if reasons and reasons[0].startswith(INVALID):
         raise CommandError(escape_line(reasons[0]))
     if invocation.is_data:
@@ -113,21 +116,13 @@ def delete(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    live, every = registry.version_numbers(subject), registry.version_numbers(subject, deleted=True)
-    doomed = [each for each in (every if permanent else live) if version in (None, each)]
-    what = f"subject '{subject}'" if version is None else f"version {version} of '{subject}'"
-    if not doomed:
-        if every and version in (None, *every):
-            raise CommandError(f"{what} is already deleted; --permanent removes it", ExitCode.NOT_FOUND)
-        raise not_found(registry, subject, version)
+    deletion = Deletion(registry, subject, version, permanent=permanent)
+    doomed, what = deletion.versions, deletion.what
     if not dry_run:
         question = f"Delete {what}" + (f" with {counted(len(doomed), 'version')}" if version is None else "")
         warning = " permanently? Records with these schemas may never be decoded again."
         confirm_change(invocation, question + (warning if permanent else "?"), yes=yes)
-        if set(doomed) & set(live):
-            registry.delete(subject, version)
-        if permanent:
-            registry.delete(subject, version, permanent=True)
+        deletion.make()
     row = (subject, id_list(doomed), "permanent" if permanent else "soft")
     data = {"subject": subject, "versions": doomed, "permanent": permanent}
     emit(invocation, data, Table(("SUBJECT", "VERSIONS", "DELETION"), [row]))
@@ -140,11 +135,8 @@ def config(
 ) -> None:
     if value:
         registry.set_config(subject, {"compatibility": value})
-    elif unset and "compatibility" in (others := registry.config(subject)):
-        del others["compatibility"]
-        registry.set_config(subject, {})
-        if others:
-            registry.set_config(subject, others)
+    elif unset:
+        unset_level(registry, subject)
     own = registry.config(subject).get("compatibility")
     value = own or registry.config().get("compatibility")
     _show(invocation, registry, subject, "compatibility", own=own, value=value)

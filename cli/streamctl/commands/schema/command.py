@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,10 +11,10 @@ import click
 from streamctl.commands.schema.access import (
     chosen_registry,
     connected_registry,
-    registry_flags,
     registry_options,
 )
 from streamctl.completion import topics as complete_topic
+from streamctl.contexts.registry_flags import registry_flags
 from streamctl.invocation import (
     F,
     Invocation,
@@ -26,17 +25,9 @@ from streamctl.invocation import (
     pass_invocation,
     yes_option,
 )
+from streamctl.schema_terms import LEVELS, parse_reference
 from streamctl.ui.command_groups import NounGroup
 
-LEVELS = (
-    "BACKWARD",
-    "BACKWARD_TRANSITIVE",
-    "FORWARD",
-    "FORWARD_TRANSITIVE",
-    "FULL",
-    "FULL_TRANSITIVE",
-    "NONE",
-)
 MODES = ("READWRITE", "READONLY", "IMPORT")
 
 _NUMBER = click.IntRange(min=1, max=2**31 - 1)
@@ -46,12 +37,10 @@ _FILE = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
 def _references(
     _context: click.Context, _parameter: click.Parameter, texts: tuple[str, ...]
 ) -> tuple[tuple[str, str, int], ...]:
-    references = []
-    for text in texts:
-        if not (found := re.fullmatch(r"(.+?)=(.+):([1-9][0-9]{0,8})", text)):
-            raise click.BadParameter(f"'{text}' is not NAME=SUBJECT:VERSION")
-        references.append((found[1], found[2], int(found[3])))
-    return tuple(references)
+    try:
+        return tuple(map(parse_reference, texts))
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 def _file_options(command: F) -> F:

@@ -81,6 +81,19 @@ def plan(source: Contents, target: Contents, *, with_settings: bool) -> Plan:
     return Plan(additions, deletions, configs, modes)
 
 
+def in_waves(additions: Iterable[Version]) -> list[list[Version]]:
+    """Group a plan's additions so that each refers only to versions of earlier groups."""
+    waves: list[list[Version]] = []
+    depths: dict[Place, int] = {}
+    for each in additions:
+        needed = (depths.get(Place(it.subject, it.version), -1) for it in each.schema.references)
+        depth = depths[each.place] = max(needed, default=-1) + 1
+        if depth == len(waves):
+            waves.append([])
+        waves[depth].append(each)
+    return waves
+
+
 def _references_first(contents: Contents) -> list[Version]:
     """Order versions after those that they refer to and, if that allows it, after their predecessors."""
     versions = contents.by_place()

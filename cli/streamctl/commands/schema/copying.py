@@ -3,37 +3,61 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from http import HTTPStatus
+from typing import TypeVar
 
-from streamctl.commands.schema.contents import Contents, Plan, is_same
+from streamctl.commands.schema.contents import Contents, Plan, in_waves, is_same
 from streamctl.ui.output import note
 from streamkeep.serializers import SchemaRegistryError
-from streamkeep.serializers.registry.admin import RegistryAdmin, Version
+from streamkeep.serializers.registry.admin import Config, Place, RegistryAdmin, Version
 from streamkeep.serializers.registry.client import NotRegisteredError, RefusedError
 
 IMPORT = "IMPORT"
 
+_READERS, _WRITERS = 8, 64
+"""Requests at a time. The built-in registry commits the registrations that wait together."""
+
+T = TypeVar("T")
 Show = Callable[[str], None]
 
 
 def read_contents(registry: RegistryAdmin, show: Show, *, with_settings: bool) -> tuple[Contents, list[str]]:
     """Return a registry's contents, and a sentence for each part that it refused to send."""
     contents, problems = Contents(format="streamkeep-schemas-1", versions=[]), list[str]()
+    show(f"reading the schemas of {registry.url}")
     subjects = sorted({*registry.subjects(), *registry.subjects(deleted=True)})
-    for number, subject in enumerate(subjects, 1):
-        show(f"reading subject {number:,} of {len(subjects):,} from {registry.url}")
+    listed, settings = registry.all_versions(deleted=True), registry.subjects_settings()
+    # Only the built-in registry is known to list every version, and to mark those that are deleted.
+    found: dict[str, list[Version]] = {}
+    for place in sorted(listed) if settings else ():
+        found.setdefault(place.subject, []).append(listed[place])
+    configs, modes = settings or (dict[str, Config](), dict[str, str]())
+
+    def read(subject: str) -> None:
         with _noting(problems, f"subject '{subject}' cannot be read from {registry.url}"):
-            versions = registry.versions(subject, deleted=True)
-            if with_settings and (config := registry.config(subject)):
-                contents.configs[subject] = config
-            if with_settings and (mode := registry.mode(subject)):
-                contents.modes[subject] = mode
-            contents.versions += versions
+            versions = registry.versions(subject, deleted=True, known=listed)
+            if with_settings and not settings:
+                configs[subject], modes[subject] = registry.config(subject), registry.mode(subject) or ""
+            found[subject] = versions
             if not versions:
                 problems.append(f"subject '{subject}' is listed by {registry.url}, but without versions")
+
+    _for_each(
+        read,
+        [it for it in subjects if it not in found],
+        _READERS,
+        show,
+        f"reading subjects of {registry.url}",
+    )
+    contents.versions = [each for subject in sorted(found) for each in found[subject]]
+    if with_settings:
+        contents.configs = {each: configs[each] for each in sorted(found) if configs.get(each)}
+        contents.modes = {each: modes[each] for each in sorted(found) if modes.get(each)}
+    problems.sort()
     with _noting(problems, f"the settings cannot be read from {registry.url}"):
         contents.config = registry.config() if with_settings else {}
         problems += [f"the context '{each}' of {registry.url} is not copied" for each in registry.contexts()]
@@ -52,17 +76,28 @@ def read_source(registry: RegistryAdmin, show: Show, *, with_settings: bool) -> 
     return contents, problems
 
 
-def id_conflicts(source: Contents, target: RegistryAdmin, show: Show, *, must_exist: bool) -> list[str]:
-    """Ask the target for each of the source's ids, as a consumer does, and describe the wrong answers."""
-    by_id, problems = {each.id: each for each in source.versions}, list[str]()
-    for number, (schema_id, version) in enumerate(sorted(by_id.items()), 1):
-        show(f"comparing id {number:,} of {len(by_id):,}")
-        with _noting(problems, f"id {schema_id} cannot be compared"):
+def id_conflicts(
+    source: Contents, contents: Contents, target: RegistryAdmin, show: Show, *, must_exist: bool
+) -> list[str]:
+    """Describe the source's ids that mean something else in the target, which has these `contents`."""
+    present, problems = {each.id: each.schema for each in contents.versions}, list[str]()
+
+    def compare(version: Version) -> None:
+        with _noting(problems, f"id {version.id} cannot be compared"):
             if (is_right := _means_the_same(version, target)) is False:
-                problems.append(f"id {schema_id} means another schema here than the source's {version.place}")
+                problems.append(
+                    f"id {version.id} means another schema here than the source's {version.place}"
+                )
             elif is_right is None and must_exist:
-                problems.append(f"id {schema_id} of {version.place} is missing")
-    return problems
+                problems.append(f"id {version.id} of {version.place} is missing")
+
+    doubtful = [
+        each
+        for each in {each.id: each for each in source.versions}.values()
+        if (not is_same(present[each.id], each.schema) if each.id in present else must_exist)
+    ]
+    _for_each(compare, doubtful, _READERS, show, "comparing ids")
+    return sorted(problems)
 
 
 def _means_the_same(version: Version, target: RegistryAdmin) -> bool | None:
@@ -80,35 +115,59 @@ def _means_the_same(version: Version, target: RegistryAdmin) -> bool | None:
     )
 
 
-def apply(plan: Plan, before: Contents, target: RegistryAdmin, show: Show) -> list[str]:
-    """Make the planned changes, and return a sentence for each that the target refused."""
+def apply(plan: Plan, before: Contents, target: RegistryAdmin, show: Show) -> tuple[list[str], list[str]]:
+    """Make the planned changes. Return a sentence for each that the target refused, and for each warning."""
     problems: list[str] = []
+    warnings: dict[Place, str] = {}
+
+    def add(version: Version) -> None:
+        with _noting(problems, f"{version.place} was refused"):
+            if warning := target.add_exactly(version):
+                warnings[version.place] = f"{version.place}: {warning[:1_000]}"
+
     changed = {each.subject for each in (*plan.additions, *plan.deletions)} | plan.configs.keys()
     with ExitStack() as stack:
         if changed:
             stack.enter_context(_importing(target, None, target.mode() or "READWRITE"))
         for subject in sorted(before.modes.keys() & changed):
             stack.enter_context(_importing(target, subject, before.modes[subject]))
-        for number, version in enumerate(plan.additions, 1):
-            show(f"copying version {number:,} of {len(plan.additions):,}")
-            with _noting(problems, f"{version.place} was refused"):
-                target.add_exactly(version)
+        for wave in in_waves(plan.additions):
+            _for_each(add, wave, _WRITERS, show, "copying versions")
         for version in plan.deletions:
             with _noting(problems, f"{version.place} cannot be deleted"):
                 target.delete(version.subject, version.version)
-        for owner, config in plan.configs.items():
-            with _noting(
-                problems, f"the config of {'the registry' if owner is None else repr(owner)} was refused"
-            ):
-                if owner in before.configs:
-                    with suppress(NotRegisteredError):
-                        target.set_config(owner, {})
-                if config:
-                    target.set_config(owner, config)
+        _for_each(
+            partial(_configure, plan, before, target, problems),
+            list(plan.configs),
+            _WRITERS,
+            show,
+            "copying configs",
+        )
     for subject, mode in plan.modes.items():
         with _noting(problems, f"the mode of '{subject}' was refused"):
             target.set_mode(subject, mode, force=True)
-    return problems
+    return sorted(problems), [warnings[each] for each in sorted(warnings)]
+
+
+def _configure(
+    plan: Plan, before: Contents, target: RegistryAdmin, problems: list[str], owner: str | None
+) -> None:
+    with _noting(problems, f"the config of {'the registry' if owner is None else repr(owner)} was refused"):
+        if owner in before.configs:
+            with suppress(NotRegisteredError):
+                target.set_config(owner, {})
+        if plan.configs[owner]:
+            target.set_config(owner, plan.configs[owner])
+
+
+def _for_each(work: Callable[[T], None], items: Sequence[T], workers: int, show: Show, doing: str) -> None:
+    """Work on several items at a time. After a failure or Ctrl-C, only those that have begun are finished."""
+    pool = ThreadPoolExecutor(workers)
+    try:
+        for number, _ in enumerate(pool.map(work, items), 1):
+            show(f"{doing}: {number:,} of {len(items):,}")
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 @contextmanager

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import click
 import msgspec
 
-from streamctl.commands.schema.access import URL, timeout_ms
+from streamctl.commands.schema.access import timeout_ms
 from streamctl.commands.schema.contents import Contents, contradictions, plan, surplus, version_conflicts
 from streamctl.commands.schema.copying import IMPORT, Show, apply, id_conflicts, read_contents, read_source
 from streamctl.contexts.danger import confirm_change
+from streamctl.contexts.registry_flags import URL
 from streamctl.contexts.schema_registry import registry_admin
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
@@ -72,22 +72,28 @@ def import_schemas(
         wanted, unread = read(show)
         before, conflicts = read_contents(target, show, with_settings=True)
         conflicts += [*contradictions(wanted.versions), *version_conflicts(wanted, before)]
-        conflicts += id_conflicts(wanted, target, show, must_exist=False)
+        conflicts += id_conflicts(wanted, before, target, show, must_exist=False)
     try:
         changes = plan(wanted, before, with_settings=with_settings)
     except ValueError as error:
         raise CommandError(str(error)) from None
-    if conflicts or dry_run:
-        problems = [*unread, *conflicts, *surplus(wanted, before)]
-        _report(invocation, wanted, 0, [] if conflicts else changes.steps(), problems, is_done=False)
-        return
-    if steps := changes.steps():
-        confirm_change(invocation, f"Make {counted(len(steps), 'change')} to {target.url}?", yes=yes)
-    with status_line() as show:
-        refused = apply(changes, before, target, show)
-        latest, after, problems = _compare(read, target, show, with_settings=with_settings)
-    if target.mode() == IMPORT:
+    if not (conflicts or dry_run) and target.mode() == IMPORT:
         note("The registry was already in the mode IMPORT; `streamctl schema mode --set READWRITE` ends it.")
+    if conflicts or dry_run or not (steps := changes.steps()):
+        problems = [*unread, *conflicts, *surplus(wanted, before)]
+        _report(
+            invocation,
+            wanted,
+            0,
+            [] if conflicts else changes.steps(),
+            problems,
+            is_done=not (conflicts or dry_run),
+        )
+        return
+    confirm_change(invocation, f"Make {counted(len(steps), 'change')} to {target.url}?", yes=yes)
+    with status_line() as show:
+        refused, warnings = apply(changes, before, target, show)
+        latest, after, problems = _compare(read, target, show, with_settings=with_settings)
     if changes.additions:
         note(
             f"The source's highest id is {max(each.id for each in wanted.versions)}. It does not list "
@@ -95,7 +101,9 @@ def import_schemas(
             "still have such ids, reserve them as docs/guides/schema-migration.md describes."
         )
     copied = len(after.by_place().keys() & {each.place for each in changes.additions})
-    _report(invocation, latest, copied, steps, [*unread, *refused, *problems], is_done=True)
+    _report(
+        invocation, latest, copied, steps, [*unread, *refused, *problems], is_done=True, warnings=warnings
+    )
 
 
 def _compare(
@@ -105,7 +113,7 @@ def _compare(
     source, problems = read(show)
     after, unread = read_contents(target, show, with_settings=with_settings)
     problems += [*unread, *version_conflicts(source, after), *surplus(source, after)]
-    problems += id_conflicts(source, target, show, must_exist=True)
+    problems += id_conflicts(source, after, target, show, must_exist=True)
     left = plan(source, after, with_settings=with_settings).steps()
     return source, after, [*problems, *(f"still to do: {each}" for each in left)]
 
@@ -129,7 +137,12 @@ def _reader(
     }:
         raise click.UsageError(f"--from names the registry that would be written to, {target.url}")
     registry = registry_admin({URL: source, **options}, timeout_ms(invocation))
-    return partial(read_source, registry, with_settings=with_settings)
+
+    def read(show: Show) -> tuple[Contents, list[str]]:
+        with registry.reusing_connections():
+            return read_source(registry, show, with_settings=with_settings)
+
+    return read
 
 
 def _read_file(file: Path) -> Contents:
@@ -151,7 +164,10 @@ def _report(
     problems: list[str],
     *,
     is_done: bool,
+    warnings: Sequence[str] = (),
 ) -> None:
+    for each in warnings:
+        note(escape_line(f"Warning: {each}"))
     problems = list(dict.fromkeys(problems))
     row = (*source.counts.values(), copied, len(problems))
     tables = [Table(("SUBJECTS", "VERSIONS", "IDS", "COPIED", "PROBLEMS"), [row])]

@@ -15,6 +15,8 @@ from streamkeep import AtTime, TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 MAX_BARS = 48
+_MIN_BARS = 12
+"""A shorter span is padded, since the axis has no labels for parts of a second."""
 MAX_PARTITIONS = 6
 """The most partitions that the histogram samples, because each lookup by time makes a broker decode a batch.
 
@@ -79,4 +81,6 @@ async def _edges_ms(cluster: Cluster, partitions: Sequence[TopicPartition], offs
     step_ms = 1_000 * next(
         (each for each in _STEPS_S if each >= least_s), int(least_s // 86_400 + 1) * 86_400
     )
-    return range(first_ms // step_ms * step_ms, last_ms + step_ms + 1, step_ms)
+    first, last = first_ms // step_ms, last_ms // step_ms + 1
+    padding = max(0, _MIN_BARS - (last - first) + 1) // 2
+    return range(max(0, first - padding) * step_ms, (last + padding) * step_ms + 1, step_ms)
