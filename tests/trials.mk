@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential installation pinned-seeds benchmarks drills
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -119,6 +119,9 @@ connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/
 
 kafka-differential: setup ## One client script against Kafka and Streamkeep, with the responses compared
 	$(BIN)/python -m tests.ecosystem.differential
+
+schema-histories: setup ## Random schemas and their successors beside Apache Avro's library and protobuf (EXAMPLES, SEED)
+	EXAMPLES=$(or $(EXAMPLES),2000) SEED=$(or $(SEED),0) $(BIN)/pytest -q --timeout=0 tests/property/test_schema_histories.py
 
 registry-differential: setup ## The schema registry beside Apicurio, schema import, and Confluent's serializers (SEEDS, FROM)
 	$(BIN)/python -m tests.ecosystem.registry --seeds $(or $(SEEDS),120) --from $(or $(FROM),0)
