@@ -29,11 +29,11 @@ bench-tier: setup ## Tiered storage on MinIO: reading, producing, a replaced bro
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
 
-bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba (JOBS, ROUNDS, PEERS=none)
+bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba (JOBS, ROUNDS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 # FILE is the year's flights.csv.gz. Without it, the demo's January is repeated.
-bench-streams: setup ## Streams beside Bytewax, Quix Streams and Faust (FILE, ROUNDS, PEERS=none)
+bench-streams: setup ## Streams beside Bytewax, Quix Streams and Faust (FILE, ROUNDS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.streams $(if $(FILE),--file "$(FILE)") $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-connect: setup ## Memory of idle connectors, and the pause when a worker fails

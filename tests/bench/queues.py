@@ -5,6 +5,7 @@ separately, without waiting for the confirmation. Every worker prefetches up to 
 alone, and its best round counts; the first round warms it up.
 
 A second comparison runs the empty handler in two child processes, beside Celery's prefork pool on RabbitMQ.
+The last release runs the same rounds with its own servers and SDK.
 
 The systems do not give the same guarantee when the clock stops. Streamkeep has flushed every lease and
 acknowledgement to three disks. NATS reports that no acknowledgement is pending, but has not flushed them.
@@ -13,8 +14,11 @@ RabbitMQ cannot confirm acknowledgements, so it has only answered a later reques
 
 import argparse
 import asyncio
+import json
 import logging
 import os
+import subprocess
+import sys
 import tempfile
 import time
 from collections import defaultdict
@@ -34,6 +38,7 @@ from tests.bench.peers.queue_servers import (
     publish_celery_tasks,
     rabbitmq_cluster,
 )
+from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.processes.cluster import Cluster
 from tests.support.queue_handlers import nothing
 
@@ -265,6 +270,17 @@ def against(is_met, target):
     return f"(target: {target}, {'met' if is_met else 'MISSED'})"
 
 
+def compare_with_release(folder, options, rates):
+    """Run this module's rounds in a process that imports the release, as do the servers that it starts."""
+    sizes = f"--jobs={options.jobs}", f"--rounds={options.rounds}"
+    command = [sys.executable, "-m", "tests.bench.queues", *sizes, "--raw"]
+    printed = subprocess.check_output(command, env=os.environ | unpack_release(folder))
+    plain, ordered, in_children, _ = json.loads(printed.splitlines()[-1])
+    earlier = show(RELEASE, plain), show(f"{RELEASE}, key order", ordered), in_children
+    for name, rate, before in zip(("unordered", "key order", "processes"), rates, earlier, strict=True):
+        print(f"{name}: {rate / before:.2f} times {RELEASE} {against(rate >= before, 1)}", flush=True)
+
+
 async def compare(folder, options):
     plain, ordered, in_children, (worker_s, host_s) = await streamkeep(folder, options.jobs, options.rounds)
     rates = show("Streamkeep", plain), show("Streamkeep, key order", ordered)
@@ -275,6 +291,8 @@ async def compare(folder, options):
         flush=True,
     )
     if options.peers != "none":
+        compare_with_release(folder, options, (*rates, in_children))
+    if options.peers == "all":
         install()
         jobs, rounds = options.jobs, options.rounds
         with nats_cluster(folder) as url:
@@ -294,10 +312,15 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=500_000)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--peers", choices=("all", "none"), default="all")
+    parser.add_argument("--peers", choices=("all", "release", "none"), default="all")
+    parser.add_argument("--raw", action="store_true", help="print only Streamkeep's figures, as JSON")
+    options = parser.parse_args()
     logging.disable(logging.ERROR)
     with tempfile.TemporaryDirectory() as home:
-        asyncio.run(compare(Path(home), parser.parse_args()))
+        if options.raw:
+            print(json.dumps(asyncio.run(streamkeep(Path(home), options.jobs, options.rounds))))
+        else:
+            asyncio.run(compare(Path(home), options))
 
 
 if __name__ == "__main__":

@@ -255,7 +255,7 @@ class HandlerPool:
             self._member.handler_ended(job)
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
-        slot.job, state, context = job, state_of(job), slot.context.copy()
+        slot.job, context = job, slot.context.copy()
         try:
             try:
                 if not self._is_direct:
@@ -264,7 +264,9 @@ class HandlerPool:
                     await in_context(context, complete(result, slot.thread))
             finally:
                 slot.job = None
-                if slot.thread.call is None or slot.thread.call.done():
+                if self._is_direct and slot.thread.call is None:  # The slot has nothing to reset.
+                    self._member.handler_ended(job)
+                elif slot.thread.call is None or slot.thread.call.done():
                     self._free(slot, job)
                 else:
                     slot.abandoned = job
@@ -280,7 +282,7 @@ class HandlerPool:
             raise
         else:
             self._unusable_count = 0
-            self._member.apply(job, "released" if state.is_interrupted else state.verdict or "acknowledged")
+            self._member.succeed(job)
 
     async def _call(self, slot: _Slot, job: AnyJob) -> None:
         if self._interceptors:

@@ -2,7 +2,8 @@
 
 The job decodes flights from JSON, keeps those more than 15 minutes late, and counts them by carrier and hour.
 The records are keyed by carrier, in one partition. Each measurement is a process of its own, rounds are
-interleaved, and the best counts. The brokers' processor time is counted for nobody.
+interleaved, and the best counts. The brokers' processor time is counted for nobody. The last release's
+SDK runs the same modes against the same brokers.
 """
 
 import argparse
@@ -15,6 +16,7 @@ from pathlib import Path
 
 from streamkeep.testing import Cluster
 from tests.bench.peers.kafka import Kafka
+from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.streams.flights import load
 
 HERE = Path(__file__).parent
@@ -73,7 +75,9 @@ def write_flights(path, file):
 
 
 def drive(command, mode):
-    done = subprocess.run([*command, mode], stdout=subprocess.PIPE, check=True, timeout=600)
+    done = subprocess.run(
+        [*command, mode.removeprefix(f"{RELEASE} ")], stdout=subprocess.PIPE, check=True, timeout=600
+    )
     return json.loads(done.stdout.splitlines()[-1])
 
 
@@ -86,8 +90,8 @@ def measure(drivers, rounds, windows):
             assert figures.get("windows", windows) == windows, f"{mode} has a wrong result: {figures}"
             best[mode] = max(best[mode], figures["rate"])
     for mode, rate in best.items():
-        print(f"{mode:24} {rate:12,.0f} records a CPU second")
-    for one, other in RATIOS:
+        print(f"{mode:32} {rate:12,.0f} records a CPU second")
+    for one, other in (*RATIOS, *((mode, f"{RELEASE} {mode}") for mode in OURS)):
         if other in best:
             print(f"{one} / {other}: {best[one] / best[other]:.2f}")
 
@@ -96,7 +100,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--file")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--peers", choices=["all", "none"], default="all")
+    parser.add_argument("--peers", choices=["all", "release", "none"], default="all")
     arguments = parser.parse_args()
     with ExitStack() as stack:
         file = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "flights"
@@ -109,6 +113,9 @@ def main():
         ]
         drive(ours, "produce")
         drivers = dict.fromkeys(OURS, ours)
+        if arguments.peers != "none":
+            earlier = ["env", *map("=".join, unpack_release(file.parent).items()), *ours]
+            drivers |= {f"{RELEASE} {mode}": earlier for mode in OURS}
         if arguments.peers == "all":
             kafka = Kafka(WORK)
             kafka.get()

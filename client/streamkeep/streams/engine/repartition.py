@@ -132,10 +132,12 @@ class CombiningSender(Sender):
             self._batches.append((batch, keys, dropped))
         add, fail, time_at = self._reducer.add, once_per_record(self.fail, dropped), batch.times.__getitem__
         fail = self._leaving_mismatches(fail) if self._can_mismatch else fail
+        partials = self._partials
         for group, indexes in groups.items():
-            records, newest, state = self._partials.get(group, (0, 0, None))
+            records, newest, state = partials.get(group, (0, 0, None))
             state = add(state, batch, indexes, fail)
-            self._partials[group] = records + len(indexes), max(newest, *map(time_at, indexes)), state
+            time = time_at(indexes[0]) if len(indexes) == 1 else max(map(time_at, indexes))
+            partials[group] = records + len(indexes), time if time > newest else newest, state
             if self._can_mismatch:
                 self._check_types(group[1], state, batch.values[indexes[0]])
             if self._needs_records:
@@ -187,9 +189,10 @@ class CombiningSender(Sender):
     def flush(self) -> None:
         if self._singly:
             self._send_records()
+        rows, count, singly = self._rows, self._partitions, self._singly
         for group, partial in self._partials.items():
-            if partial[2] is not None and group[1] not in self._singly:
-                self._rows[_HASHES[group[1]] % self._partitions].append(group + partial)
+            if partial[2] is not None and group[1] not in singly:
+                rows[_HASHES[group[1]] % count].append(group + partial)
         self._partials, self._singly, self._batches = {}, set(), []
         super().flush()
 
