@@ -58,11 +58,13 @@ class OwnedResource:
         """Close the asyncio object in the background and warn, if its blocking wrapper was garbage-collected
         without a call to `close`.
         """
-        if not PORTAL.has_started:  # Nothing is open, and starting a thread at interpreter exit would hang.
-            PORTAL.unregister(self)
-        elif self._is_taken and not self._is_over:
+        if not self._is_taken or self._is_over:
+            return
+        if PORTAL.has_started:
             PORTAL.post(self._begin_to_close)
             self.warn_unclosed()
+        else:  # Nothing is open, and starting a thread at interpreter exit would hang.
+            self.end()
 
     def forget(self) -> None:
         self._is_over = True

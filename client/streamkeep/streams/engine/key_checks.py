@@ -89,9 +89,9 @@ class Placement:
         self._is_repartitioned = Role.RECEIVE in roles
         has_address = context.environment.options.address is not None
         self._is_routed = has_address and step.role in QUERIED and Role.SOURCE in roles
-        self._is_active = self._partitions > 1 and (
-            _has_variants(step) or self._is_routed or (len(step.inputs) > 1 and Role.SOURCE in roles)
-        )
+        may_miss = _has_variants(step) or (len(step.inputs) > 1 and Role.SOURCE in roles)
+        self._is_fatal = may_miss and self._is_repartitioned
+        self._is_active = self._partitions > 1 and (may_miss or self._is_routed)
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
         """Check that the keys from the step's input number `side` belong in this task's partition.
@@ -117,7 +117,7 @@ class Placement:
                 'Copy the topic with app.table(...).to("copy") and join a table of the copy, or give its '
                 "producers the default partitioner (murmur2_random in librdkafka)."
             )
-        if self._is_repartitioned:
+        if self._is_fatal:
             raise TopologyError(f"{description}, so the join would miss rows", advice=advice)
         self._is_active = False
         if self._is_routed:
@@ -140,7 +140,7 @@ class Placement:
             stored_keys = self._older_keys(backend, offset)
             backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
             check_equal_keys_have_equal_bytes(self._step, self._context, (key[offset:] for key in backend))
-        if self._is_routed and not self._is_repartitioned:
+        if self._is_routed and not self._is_fatal:
             self.check_records(key[offset:] for key in backend)
         return backend
 
