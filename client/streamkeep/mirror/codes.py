@@ -34,7 +34,7 @@ TOPIC_MISSING = _error(
     "topic-missing", "the link file names {topics}, which the source does not have or ACLs hide"
 )
 TOPIC_NOT_COPIED = _error("topic-not-copied", "the link has not copied {topics} ({why})", _LEAVE_OUT)
-TOPIC_STOPPED = _error("topic-stopped", "the link has stopped copying {topics} ({why})", _LEAVE_OUT)
+TOPIC_STOPPED = _error("topic-stopped", "the link had stopped copying {topics} ({why})", _LEAVE_OUT)
 SCHEMAS_NOT_COPIED = _error(
     "schemas-not-copied",
     "the link does not copy {topic} ({why}), so the ids in its records may name other schemas in the "
@@ -263,8 +263,8 @@ RECOPY = _warning(
 )
 RECOPY_POSSIBLE = _warning(
     "recopy-possible",
-    "the link from {live} may empty {partitions} and copy them again, because compaction can drop tombstones "
-    "before they are copied; until it has caught up, only {live} has them",
+    "the link from {live} may empty {partitions} and copy them again, because compaction can pass the cut or "
+    "drop tombstones before they are copied; until it has caught up, only {live} has them",
 )
 RECORDS_EXPIRED = _warning(
     "records-expired",

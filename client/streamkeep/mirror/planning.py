@@ -206,12 +206,12 @@ def setting_changes(source: SourceTopic, mirror: TopicInfo) -> tuple[dict[str, s
 
 
 def tier_changes(config: LinkConfig, source: SourceTopic, mirror: TopicInfo) -> dict[str, str]:
-    """Return the settings that make the mirror of a tiered topic tiered, unless it is, or was told not to be.
-    Those that the destination has chosen stay.
+    """Return the tier settings that the mirror of a tiered topic lacks. Those that the destination has chosen
+    stay, and it gets none if it was told not to be tiered.
     """
     chosen = {each.name for each in mirror.settings if not each.is_default or each.source == FROM_TOPIC}
     chosen.update(config.settings)
-    if source.settings.get("tier") != "on" or "tier" in chosen:
+    if source.settings.get("tier") != "on" or ("tier" in chosen and not is_tiered(mirror)):
         return {}
     return {name: value for name, value in source.settings.items() if name in TIER_SETTINGS - chosen}
 

@@ -3,11 +3,11 @@
 It uses only what clients were told and what they can read, and none of the link's state. Values are unique.
 """
 
-import re
 from contextlib import suppress
 from typing import NamedTuple
 
 from streamkeep import errors
+from streamkeep.mirror.codes import subject_of
 from tests.sim.violation import require
 
 ORDERS, EVENTS, TABLE, JOBS = "orders", "events", "table", "jobs"
@@ -187,6 +187,13 @@ class Oracle:
 
 
 def check_plan(plan, report):
-    """Check that a command has no warning that its plan lacked, whatever the counts."""
-    planned, given = ({re.sub(r"\d[\d,]*", "", each) for each in one.warnings} for one in (plan, report))
-    require(given <= planned, PLANNED, f"the plan lacked {sorted(given - planned)}")
+    """Check that a command has no warning that its plan lacked, whatever the offsets. A plan that says that
+    compaction may pass a cut has announced what follows if it does.
+    """
+    planned, given = (
+        {subject_of(each) for each in one.details if each.severity != "notice"} for one in (plan, report)
+    )
+    for code, *subject in list(planned):
+        if code == "recopy-possible":
+            planned |= {("recopy", *subject), ("records-compacted", *subject)}
+    require(given <= planned, PLANNED, f"the plan lacked {given - planned}")

@@ -72,7 +72,7 @@ async def test_a_failover_names_the_topics_that_the_link_was_not_copying(regions
     planned = await regions.operate(fail_over, config, dry_run=True)
     assert (await regions.operate(fail_over, config)).warnings == planned.warnings
     assert planned.warnings == [
-        "the link has stopped copying recreated (source-gone: the source topic was deleted and created "
+        "the link had stopped copying recreated (source-gone: the source topic was deleted and created "
         "again)",
         "the link has not copied taken (conflict: the destination has an unrelated topic of this name)",
     ]

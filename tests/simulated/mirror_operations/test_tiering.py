@@ -25,12 +25,15 @@ async def tier_settings(world):
     return {name: found[name] for name in TIERED}
 
 
-@with_a_bucket
-async def test_a_mirror_is_tiered_like_its_source_except_for_what_the_link_file_sets(world):
-    await world.enable_tier(world.west)
-    config = await mirror_of_a_tiered_topic(world, tier_upload_ms="5s")
-    assert said(await world.operate(switchover, config)) == []
-    assert await tier_settings(world) == TIERED | {"tier_upload_ms": "5000"}
+@pytest.mark.parametrize("settings", [{}, {"tier": "on"}])
+def test_a_mirror_is_tiered_like_its_source_except_for_what_the_link_file_sets(settings):
+    async def story(world):
+        await world.enable_tier(world.west)
+        config = await mirror_of_a_tiered_topic(world, tier_upload_ms="5s", **settings)
+        assert said(await world.operate(switchover, config)) == []
+        assert await tier_settings(world) == TIERED | {"tier_upload_ms": "5000"}
+
+    with_a_bucket(story)()
 
 
 @pytest.mark.parametrize("is_turned_off", [False, True])

@@ -121,9 +121,11 @@ def plan_demotion(found: Divergence) -> DemotionPlan:
 def _of_demotion(found: Divergence, kept: int, expired: range, *, was_compacted: bool) -> Iterator[Finding]:
     (topic, number), start, common = found.partition, found.old_log.start, found.common_end
     tail, late = range(common, found.old_log.stop), first_offsets(found.live).get(number, 0)
+    # The old log is still compacted until it is cut, so a plan cannot promise what that will have reached.
+    may_empty = (_may_compact(found) and kept < tail.stop) or _may_drop_tombstones(found, kept)
     ranges: dict[Kind, range | None] = {
         codes.RECOPY: range(max(kept, start), common),
-        codes.RECOPY_POSSIBLE: range(start, kept) if _may_drop_tombstones(found, kept) else None,
+        codes.RECOPY_POSSIBLE: range(start, kept) if may_empty else None,
         codes.RECORDS_EXPIRED: expired,
         codes.RECORDS_COMPACTED: tail if was_compacted else None,
         codes.RECORDS_DROPPED: range(start, late),

@@ -66,6 +66,7 @@ USUAL = Divergence(
 )
 COMPACTED = {"old": topic(cleanup_policy="compact"), "live": topic(1_000, cleanup_policy="compact")}
 UNDONE = {"is_undone": True, "old": topic(1_000), "old_log": range(1_005), "old_compacted_end": 1_000}
+UNCUT = COMPACTED | {"old_log": range(10), "branch": MirrorBranch(offset=10, stable_offset=10)}
 RECOPIED = {"recopy": range(8, 10)}
 
 
@@ -74,15 +75,11 @@ RECOPIED = {"recopy": range(8, 10)}
     [
         ({}, (CUT_DIVERGED, 10), 10, {}),
         ({"old_log": range(10)}, None, 10, {}),
-        (COMPACTED, (CUT_DIVERGED, 8), 8, RECOPIED),
+        (COMPACTED, (CUT_DIVERGED, 8), 8, RECOPIED | {"recopy-possible": range(8)}),
         ({"old": topic(tier="on")}, (CUT_DIVERGED, 8), 8, RECOPIED),
-        (COMPACTED | {"age_ms": 501}, (CUT_DIVERGED, 8), 8, RECOPIED | {"recopy-possible": range(8)}),
-        (
-            COMPACTED | {"live_compacted_end": 9},
-            (CUT_DIVERGED, 8),
-            8,
-            RECOPIED | {"recopy-possible": range(8)},
-        ),
+        (UNCUT, None, 10, {}),
+        (UNCUT | {"age_ms": 501}, None, 10, {"recopy-possible": range(10)}),
+        (UNCUT | {"live_compacted_end": 11}, None, 10, {"recopy-possible": range(10)}),
         (
             COMPACTED | {"old_compacted_end": 12},
             (CUT_DIVERGED, 8),
