@@ -45,7 +45,7 @@ EDGES = (
     "client/streamkeep/blocking/portal.py",
     "client/streamkeep/connect/connectors/",
     "client/streamkeep/connect/workers/child.py",
-    "client/streamkeep/mirror/kafka/",
+    "client/streamkeep/mirror/sources/kafka/",
     "client/streamkeep/queues/processes/",
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/serializers/registry/",

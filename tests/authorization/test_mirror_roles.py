@@ -12,13 +12,13 @@ from streamkeep import Producer
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.mirror import MirrorOperationError
-from streamkeep.mirror.appending import MirrorAppends
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import Endpoint, LinkConfig
 from streamkeep.mirror.link import Link
+from streamkeep.mirror.logs.appending import MirrorAppends
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.switchover import switchover
+from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic

@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives.serialization import (
 
 from streamkeep import Acl, Admin
 from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError
-from streamkeep.mirror.kafka.tokens import Tokens
 from streamkeep.mirror.link import open_kafka
+from streamkeep.mirror.sources.kafka.tokens import Tokens
 from streamkeep.testing import Cluster
 from tests.support.kafka.secured import secured_cluster
 from tests.support.mirrors import running

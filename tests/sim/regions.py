@@ -10,7 +10,7 @@ from streamkeep.mirror import Endpoint, LinkConfig
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.link import Link, open_source
 from streamkeep.mirror.operations.steps import StoredPoints
-from streamkeep.mirror.state import ensure_state_topic
+from streamkeep.mirror.progress.state import ensure_state_topic
 from streamkeep_common import topics
 from streamkeep_common.mirroring import state_name
 from streamkeep_coordinator.metadata import internal_topics

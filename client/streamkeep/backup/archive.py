@@ -13,8 +13,8 @@ from typing import Final, NamedTuple, Self, TypeVar
 from streamkeep.backup import findings, stored
 from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of, salvaged_pieces
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, UnreadableObjectError
-from streamkeep.mirror.frames import Chunk
-from streamkeep.mirror.points import partitions_of
+from streamkeep.mirror.logs.frames import Chunk
+from streamkeep.mirror.progress.points import partitions_of
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import CorruptDataError, CorruptLogError
 from streamkeep_common.findings import Finding

@@ -15,14 +15,12 @@ from streamkeep.backup.archive import Archive, Backup, in_parallel
 from streamkeep.backup.pieces import MismatchError
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import describe_topics
-from streamkeep.mirror.cluster_source import source_topic
+from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
-from streamkeep.mirror.operations.readiness import QUEUE_STATE_BYTES
-from streamkeep.mirror.operations.steps import admin_of
 from streamkeep.mirror.planning import is_tiered
-from streamkeep.mirror.points import covers, partitions_of
-from streamkeep.mirror.source import SourceTopic
+from streamkeep.mirror.progress.points import covers, partitions_of
+from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, source_topic
+from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError
@@ -169,7 +167,7 @@ class _Creation:
             topic_ids=[each.topic_id for each in await self.select()],
             groups=["*"],
             exclude_groups=[f"{STATE_PREFIX}*", f"{DRILL_PREFIX}*"],
-            queue_state_bytes=QUEUE_STATE_BYTES,
+            queue_state_bytes=WHOLE_QUEUE_BYTES,
         )
         point = await tiers.take_point(client, request)
         # A transaction in the point may also have written to a topic that was created in the meantime.

@@ -8,8 +8,8 @@ from streamkeep.admin.admin import Admin
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError
 from streamkeep.client import Client
-from streamkeep.mirror.group_offsets import commit_groups
-from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.mirror.catalog import admin_of
+from streamkeep.mirror.copying.group_offsets import commit_groups
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownGroupError
 from streamkeep_common.findings import Finding, listed

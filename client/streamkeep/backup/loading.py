@@ -10,9 +10,9 @@ from streamkeep.backup.archive import Backup, Meter
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, UnreadableObjectError
 from streamkeep.client import Client
-from streamkeep.mirror.appending import Appender, MirrorAppends
-from streamkeep.mirror.frames import Chunk
-from streamkeep.mirror.operations.steps import with_retries
+from streamkeep.mirror.catalog import with_retries
+from streamkeep.mirror.logs.appending import Appender, MirrorAppends
+from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from streamkeep.backup.reports import BackupError, UnreadableObjectError
-from streamkeep.mirror.frames import Chunk, chunks_of
+from streamkeep.mirror.logs.frames import Chunk, chunks_of
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import CorruptBatchError
 from streamkeep_common.tier.manifests import epoch_at

@@ -18,18 +18,12 @@ from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
 from streamkeep.client import Client
-from streamkeep.mirror.acls import ACLS_AT_A_TIME
-from streamkeep.mirror.appending import MirrorAppends
-from streamkeep.mirror.catalog import describe_topics
-from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to, partitions_in
-from streamkeep.mirror.operations.steps import (
-    admin_of,
-    apply,
-    for_each,
-    offsets_of,
-    reaches_log_start,
-    with_retries,
-)
+from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
+from streamkeep.mirror.copying.acls import ACLS_AT_A_TIME
+from streamkeep.mirror.logs.appending import MirrorAppends
+from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to
+from streamkeep.mirror.operations.steps import apply, reaches_log_start
+from streamkeep.mirror.progress.points import partitions_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.findings import Severity, listed, messages

@@ -11,9 +11,8 @@ from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.backup.plans import held_limits
 from streamkeep.backup.reports import BackupError
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import describe_topics
+from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.operations.plans import change_to
-from streamkeep.mirror.operations.steps import admin_of
 from streamkeep_common.findings import listed
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE
 

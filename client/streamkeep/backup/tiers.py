@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from streamkeep.client import Client
 from streamkeep.coordinators import Target
-from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.mirror.catalog import admin_of
 from streamkeep.routing import Asked, ask_leaders
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods

@@ -11,8 +11,10 @@ from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_s
 from streamkeep.admin.settings import overrides_in
 from streamkeep.backup.plans import taken_error
 from streamkeep.client import Client
-from streamkeep.mirror.operations.plans import change_to, partitions_in
-from streamkeep.mirror.operations.steps import admin_of, apply, offsets_of
+from streamkeep.mirror.catalog import admin_of, offsets_of
+from streamkeep.mirror.operations.plans import change_to
+from streamkeep.mirror.operations.steps import apply
+from streamkeep.mirror.progress.points import partitions_in
 from streamkeep_common.errors import TopicExistsError
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo

@@ -8,9 +8,16 @@ from collections.abc import Collection
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
-from streamkeep.mirror.checkpoints import is_about_record
 from streamkeep.mirror.config import KAFKA_SCHEME, STATE_PREFIX, check_link_name, is_link_name
-from streamkeep.mirror.state import CONTROL, LinkState, read_checkpoints, read_state, state_name, store
+from streamkeep.mirror.progress.checkpoints import is_about_record
+from streamkeep.mirror.progress.state import (
+    CONTROL,
+    LinkState,
+    read_checkpoints,
+    read_state,
+    state_name,
+    store,
+)
 from streamkeep.mirror.status import MirrorStatus, link_status
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (

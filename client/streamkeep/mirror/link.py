@@ -17,14 +17,14 @@ from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import CommitErrors
 from streamkeep.groups.session import MemberSession
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import LinkConfig, LinkFileError
-from streamkeep.mirror.copier import Copier
-from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.leader import Leader
+from streamkeep.mirror.copying.copier import Copier
+from streamkeep.mirror.copying.destination import Destination
+from streamkeep.mirror.copying.leader import Leader
 from streamkeep.mirror.planning import check_clusters
-from streamkeep.mirror.source import Source
-from streamkeep.mirror.state import state_name, state_writer
+from streamkeep.mirror.progress.state import state_name, state_writer
+from streamkeep.mirror.sources.cluster import ClusterSource
+from streamkeep.mirror.sources.source import Source
 from streamkeep.mirror.status import MirrorStatus, link_status
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -34,7 +34,7 @@ from streamkeep_local.extras import install_command
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
 
 if TYPE_CHECKING:
-    from streamkeep.mirror.kafka.source import KafkaSource
+    from streamkeep.mirror.sources.kafka.source import KafkaSource
 
 REQUEST_TIMEOUT_MS = 5_000
 """The request timeout of a link's clients. A link retries forever, so a short timeout only makes it report
@@ -77,7 +77,7 @@ async def open_source(config: LinkConfig, client: Client | None = None) -> Async
 def open_kafka(config: LinkConfig) -> KafkaSource:
     """Open a link's Kafka source, which must be closed. Raises LinkFileError without the extra `kafka`."""
     try:
-        from streamkeep.mirror.kafka.source import KafkaSource
+        from streamkeep.mirror.sources.kafka.source import KafkaSource
         from streamkeep_common.seams.real.clock import RealClock
     except ModuleNotFoundError as error:
         raise LinkFileError(f"copying from Kafka needs an extra: {install_command('kafka')}") from error

@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.source import SourceCluster, SourceTopic
+from streamkeep.mirror.sources.source import SourceCluster, SourceTopic
 from streamkeep_common.authorization.terms import GROUP, SUBJECT, TOPIC, WILDCARD
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.image.access import Acl

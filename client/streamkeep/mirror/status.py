@@ -19,8 +19,8 @@ from streamkeep.mirror.planning import (
     reported,
     settings_in,
 )
-from streamkeep.mirror.points import Progress, left_out, voided_partitions
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.points import Progress, left_out, voided_partitions
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding, Severity, messages
 from streamkeep_common.mirroring import MIRROR_STATES

@@ -11,7 +11,7 @@ from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.compacted import load
 from streamkeep.coordinators import Target
-from streamkeep.mirror.diverged import diverged_topic
+from streamkeep.mirror.logs.diverged import diverged_topic
 from streamkeep.registry.errors import StartError
 from streamkeep.registry.ids import Era
 from streamkeep.topic_partition import TopicPartition

@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 
 from streamctl.commands.demo.flights import Tally, load_departures
 from streamkeep import Producer
-from streamkeep.mirror.diverged import OFFSET_HEADER, PARTITION_HEADER, diverged_topic
+from streamkeep.mirror.logs.diverged import OFFSET_HEADER, PARTITION_HEADER, diverged_topic
 from tests.acceptance.exactly_once import INPUT, OUTPUT, Loop, read_all
 from tests.acceptance.mirroring.regions import (
     LINK,

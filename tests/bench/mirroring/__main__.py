@@ -17,7 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 
 from streamkeep import Admin, Consumer
-from streamkeep.mirror.state import LinkState, state_name
+from streamkeep.mirror.progress.state import LinkState, state_name
 from streamkeep_common.seams.real.clock import RealClock
 from tests.acceptance.mirroring.regions import Link, end_offsets
 from tests.bench.mirroring.distance import FAR_HOST, Distance

@@ -14,8 +14,8 @@ from contextlib import aclosing
 
 from streamkeep import Client, Producer
 from streamkeep.mirror import Endpoint, LinkConfig
-from streamkeep.mirror.cluster_source import ClusterSource
-from streamkeep.mirror.leader import ROUND_S
+from streamkeep.mirror.copying.leader import ROUND_S
+from streamkeep.mirror.sources.cluster import ClusterSource
 
 PARTITIONS, RECORD_BYTES = 6, 1_000
 VALUES = [os.urandom(RECORD_BYTES) for _ in range(250)]

@@ -4,9 +4,9 @@ import pytest
 
 from streamkeep import Admin, Consumer, Producer, errors
 from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
-from streamkeep.mirror.kafka import reading
-from streamkeep.mirror.kafka.source import KafkaSource
 from streamkeep.mirror.link import open_source
+from streamkeep.mirror.sources.kafka import reading
+from streamkeep.mirror.sources.kafka.source import KafkaSource
 from streamkeep.testing import Cluster
 from streamkeep_broker.kafka.handlers import metadata
 from tests.support.mirrors import running

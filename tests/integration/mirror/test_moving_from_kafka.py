@@ -15,11 +15,12 @@ import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from streamkeep import Admin
-from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError, copier
-from streamkeep.mirror.kafka import reading, requests
-from streamkeep.mirror.kafka.converting import codec_of
-from streamkeep.mirror.kafka.reading import record_of
+from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError
+from streamkeep.mirror.copying import copier
 from streamkeep.mirror.operations import from_kafka, survey
+from streamkeep.mirror.sources.kafka import reading, requests
+from streamkeep.mirror.sources.kafka.converting import codec_of
+from streamkeep.mirror.sources.kafka.reading import record_of
 from streamkeep.testing import Cluster
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import Codec

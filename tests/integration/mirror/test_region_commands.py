@@ -14,7 +14,7 @@ from streamctl.errors import ExitCode
 from streamctl.shapes import SHAPES
 from streamkeep import Admin, Producer, errors
 from streamkeep.mirror import Endpoint, LinkConfig
-from streamkeep.mirror.kafka import converting
+from streamkeep.mirror.sources.kafka import converting
 from streamkeep.testing import Cluster
 from tests.support.cli.conforming import faults
 from tests.support.cli.program import TIMEOUT_S, Streamctl

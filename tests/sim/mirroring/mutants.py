@@ -2,7 +2,8 @@
 
 from unittest.mock import patch
 
-from streamkeep.mirror import copier, status
+from streamkeep.mirror import status
+from streamkeep.mirror.copying import copier
 from streamkeep.mirror.operations import failback, plans, truncation
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep_broker.groups import offsets

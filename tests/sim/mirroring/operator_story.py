@@ -8,11 +8,11 @@ from dataclasses import replace
 from functools import partial
 
 from streamkeep import Acl, Consumer, Producer, QueueConsumer
+from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.plans import MirrorOperationError
-from streamkeep.mirror.operations.steps import with_retries
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
 from tests.sim.mirroring import oracle
 from tests.sim.mirroring.oracle import EVENTS, GROUP, JOBS, ORDERS, QUEUE, TABLE, Write, look, warns

@@ -6,7 +6,7 @@ import pytest
 
 from streamkeep.backup.tiers import describe_tier, lease
 from streamkeep.mirror.operations.switchover import switchover
-from streamkeep.mirror.points import PendingPoints
+from streamkeep.mirror.progress.points import PendingPoints
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from tests.sim.backups import tiered_mirrors
 from tests.sim.backups.world import with_a_bucket

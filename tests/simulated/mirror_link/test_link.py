@@ -8,10 +8,10 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Consumer, Producer, TopicPartition, errors
-from streamkeep.mirror import copier
-from streamkeep.mirror.diverged import LogReader, save_tail
-from streamkeep.mirror.fetching import FrameFetcher
+from streamkeep.mirror.copying import copier
 from streamkeep.mirror.link import Link, open_source
+from streamkeep.mirror.logs.diverged import LogReader, save_tail
+from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.mirror.operations.failover import failover
 from streamkeep_common.records import FRAME_HEADER_BYTES
 from tests.sim.disk import SimDisk

@@ -2,10 +2,10 @@
 
 from unittest.mock import patch
 
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.codes import subject_of
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
+from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep_common.errors import RestorePointUnavailableError
 from tests.support.waiting import eventually
 

@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
-from streamkeep.mirror import copier
+from streamkeep.mirror.copying import copier
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, move_from_kafka

@@ -9,8 +9,8 @@ import pytest
 
 from streamkeep import CommittedOffset, Consumer, QueueConsumer, TopicPartition
 from streamkeep.connect.tasks.sink_consumer import SinkInput
-from streamkeep.mirror import diverged
 from streamkeep.mirror.comparison.records import has_same_records
+from streamkeep.mirror.logs import diverged
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover

@@ -14,8 +14,9 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, errors
-from streamkeep.mirror import codes, leader
-from streamkeep.mirror.acls import AclCopier
+from streamkeep.mirror import codes
+from streamkeep.mirror.copying import leader
+from streamkeep.mirror.copying.acls import AclCopier
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
@@ -198,8 +199,8 @@ def following_nothing():
 
     rightly = leader.commit_groups
     with (
-        patch("streamkeep.mirror.copier._Attempt._append_all", nothing),
-        patch("streamkeep.mirror.copier._Attempt._report"),
+        patch("streamkeep.mirror.copying.copier._Attempt._append_all", nothing),
+        patch("streamkeep.mirror.copying.copier._Attempt._report"),
         patch.object(leader.Leader, "_update", nothing),
         patch.object(
             leader, "commit_groups", lambda client, _, *rest, **more: rightly(client, [], *rest, **more)

@@ -13,7 +13,7 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
-from streamkeep.mirror.state import store
+from streamkeep.mirror.progress.state import store
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import mirrored
 

@@ -6,12 +6,12 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Consumer
-from streamkeep.mirror import checkpoints
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
+from streamkeep.mirror.progress import checkpoints
+from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep_common.errors import UnavailableError
 from tests.sim.mirroring.operator_story import Stopped, stop_at
 from tests.sim.regions import in_two_regions

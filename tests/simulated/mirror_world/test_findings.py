@@ -5,7 +5,7 @@ from contextlib import aclosing
 import pytest
 
 from streamkeep import TopicPartition, errors
-from streamkeep.mirror.diverged import LogReader
+from streamkeep.mirror.logs.diverged import LogReader
 from tests.sim.mirroring.story import run_seed
 from tests.sim.regions import in_two_regions
 

@@ -8,8 +8,8 @@ from streamkeep.mirror import codes, planning
 from streamkeep.mirror.comparison.facts import Facts, Groups, group_offsets_in
 from streamkeep.mirror.comparison.stored import stored_findings
 from streamkeep.mirror.planning import State, TopicPlan
-from streamkeep.mirror.points import first_offsets, left_out, partitions_of, voided_partitions
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.points import first_offsets, left_out, partitions_of, voided_partitions
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.authorization.terms import ANY_PRINCIPAL, CLUSTER, TRANSACTIONAL_ID, USER_PREFIX
 from streamkeep_common.findings import Finding
 from streamkeep_common.image.access import acl_from_record

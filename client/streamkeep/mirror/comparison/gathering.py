@@ -10,9 +10,9 @@ from streamkeep.mirror.catalog import admin_of, groups_with_members, offsets_of
 from streamkeep.mirror.comparison.facts import Access, Facts, GroupOffsets, Groups
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.planning import TopicPlan, settings_in
-from streamkeep.mirror.points import partitions_of
-from streamkeep.mirror.source import Source, SourcePartition
-from streamkeep.mirror.state import LinkState, read_checkpoints
+from streamkeep.mirror.progress.points import partitions_of
+from streamkeep.mirror.progress.state import LinkState, read_checkpoints
+from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_common.settings.topic import DELETE

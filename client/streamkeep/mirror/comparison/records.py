@@ -12,11 +12,11 @@ from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import for_each, offsets_of
-from streamkeep.mirror.diverged import LogReader
-from streamkeep.mirror.matching import Matcher
-from streamkeep.mirror.points import partitions_in, point_of_partition
-from streamkeep.mirror.source import Source, SourcePartition
-from streamkeep.mirror.state import LinkState, read_checkpoints
+from streamkeep.mirror.comparison.matching import Matcher
+from streamkeep.mirror.logs.diverged import LogReader
+from streamkeep.mirror.progress.points import partitions_in, point_of_partition
+from streamkeep.mirror.progress.state import LinkState, read_checkpoints
+from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError
 from streamkeep_common.findings import Finding

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from streamkeep.mirror import codes
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo

@@ -16,19 +16,19 @@ from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, topics_of_link
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.comparison.records import record_differences
 from streamkeep.mirror.config import DRILL_PREFIX, LinkConfig
-from streamkeep.mirror.diverged import diverged_topic
 from streamkeep.mirror.link import Link
+from streamkeep.mirror.logs.diverged import diverged_topic
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.steps import POLL_S, Progress, StoredPoints, namesakes, silently
 from streamkeep.mirror.operations.survey import Survey, unselected_groups
 from streamkeep.mirror.operations.switchover import switchover
-from streamkeep.mirror.points import partitions_in
-from streamkeep.mirror.state import ensure_state_topic, state_name
+from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.state import ensure_state_topic, state_name
+from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (

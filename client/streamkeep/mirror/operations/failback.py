@@ -14,19 +14,19 @@ from google.protobuf.message import Message
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.acls import KnownAcls, handed_over
 from streamkeep.mirror.catalog import (
     admin_of,
     describe_topics,
+    for_each,
     groups_with_members,
     offsets_of,
     topics_of_link,
+    with_retries,
 )
-from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
-from streamkeep.mirror.diverged import LogReader, find_tail
-from streamkeep.mirror.group_offsets import commit_groups
+from streamkeep.mirror.copying.acls import KnownAcls, handed_over
+from streamkeep.mirror.copying.group_offsets import commit_groups
+from streamkeep.mirror.logs.diverged import LogReader, find_tail
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.plans import Report, change_to
 from streamkeep.mirror.operations.steps import (
@@ -34,19 +34,20 @@ from streamkeep.mirror.operations.steps import (
     apply,
     check_may_change,
     end_transactions,
-    for_each,
     freeze,
     namesakes,
     open_transactions,
     save_tails,
     silently,
     stored_state,
-    with_retries,
 )
 from streamkeep.mirror.operations.truncation import DemotionPlan, Divergence, plan_demotion
 from streamkeep.mirror.planning import acls_of_link
-from streamkeep.mirror.source import SourcePartition
-from streamkeep.mirror.state import ACLS, COMPARISON, SEED, USED, LinkState, read_checkpoints, store
+from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
+from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.state import ACLS, COMPARISON, SEED, USED, LinkState, read_checkpoints, store
+from streamkeep.mirror.sources.cluster import ClusterSource
+from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -199,13 +200,13 @@ class Demotion:
             change.link, change.peer_cluster_id = self._config.name, cluster_id
             promoted = self._promoted[topic.name]
             change.peer_topic_id, change.generation = promoted.topic_id, promoted.mirror.generation
-            partitions = [planned[each] for each in plans.partitions_in([topic])]
+            partitions = [planned[each] for each in partitions_in([topic])]
             change.cuts.extend(each.cut for each in partitions if each.cut is not None)
             changes.append(change)
             records[SEED + topic.name] = EpochSeed(
                 topic_id=topic.topic_id,
                 mirror_version=topic.mirror.version + 1,
-                partitions=[epochs[each] for each in plans.partitions_in([topic])],
+                partitions=[epochs[each] for each in partitions_in([topic])],
             )
         await store(self._source, self._config.name, records)
         await apply(self._source, self._old, changes)
@@ -230,18 +231,18 @@ class Demotion:
         self, planned: Mapping[TopicPartition, DemotionPlan], ours: LinkState, theirs: LinkState
     ) -> dict[str, Message]:
         """Return the records that keep a later failover from reusing an offset of either cluster."""
-        ends = await offsets_of(self._destination, plans.partitions_in(self._promoted.values()), "latest")
+        ends = await offsets_of(self._destination, partitions_in(self._promoted.values()), "latest")
         records: dict[str, Message] = {}
         for topic in self._old:
             promoted = self._promoted[topic.name]
-            live = theirs.used_offsets(promoted, [ends[each] for each in plans.partitions_in([promoted])])
-            own = [planned[each].change.end_offset for each in plans.partitions_in([topic])]
+            live = theirs.used_offsets(promoted, [ends[each] for each in partitions_in([promoted])])
+            own = [planned[each].change.end_offset for each in partitions_in([topic])]
             records[USED + topic.name] = ours.used_offsets(topic, own, live.ends)
         return records
 
     async def _read_divergences(self, ours: LinkState, theirs: LinkState) -> dict[TopicPartition, Divergence]:
         """Find out how each partition's two logs relate."""
-        partitions, checkpoints = plans.partitions_in(self._old), await self._read_checkpoints(ours, theirs)
+        partitions, checkpoints = partitions_in(self._old), await self._read_checkpoints(ours, theirs)
         old_logs = await _offset_ranges(self._source, partitions)
         live_logs = await _offset_ranges(self._destination, partitions)
 

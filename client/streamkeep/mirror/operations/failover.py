@@ -19,13 +19,13 @@ from functools import partial
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.appending import Appender, MirrorAppends
-from streamkeep.mirror.catalog import offsets_of, topics_of_link
+from streamkeep.mirror.catalog import for_each, offsets_of, topics_of_link, with_retries
 from streamkeep.mirror.comparison.compare import compare, concerning, of_groups
 from streamkeep.mirror.comparison.facts import group_offsets_in
 from streamkeep.mirror.comparison.gathering import read_groups
 from streamkeep.mirror.config import check_link_name
-from streamkeep.mirror.diverged import LogReader, Tail, find_tail, is_commit_marker
+from streamkeep.mirror.logs.appending import Appender, MirrorAppends
+from streamkeep.mirror.logs.diverged import LogReader, Tail, find_tail, is_commit_marker
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.groups import move_groups
 from streamkeep.mirror.operations.plans import (
@@ -37,16 +37,21 @@ from streamkeep.mirror.operations.retention import kafka_failover_findings
 from streamkeep.mirror.operations.steps import (
     Progress,
     apply,
-    for_each,
     reaches_log_start,
     save_tails,
     silently,
     stored_state,
-    with_retries,
 )
 from streamkeep.mirror.operations.truncation import MirrorLog, PromotionPlan, plan_promotion
-from streamkeep.mirror.points import partitions_of, point_of_partition
-from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
+from streamkeep.mirror.progress.points import partitions_in, partitions_of, point_of_partition
+from streamkeep.mirror.progress.state import (
+    USED,
+    LinkState,
+    read_checkpoints,
+    read_state,
+    state_writer,
+    store,
+)
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
 from streamkeep_common.findings import Finding
@@ -145,7 +150,7 @@ class Promotion:
         """
         if uncut := self._uncut(mirrors):
             state = await self._checked_state(uncut)
-            ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
+            ends = await offsets_of(self._client, partitions_in(uncut), "latest")
             await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()})
             await self._move_groups(uncut, state, dry_run=True)
 
@@ -165,7 +170,7 @@ class Promotion:
         ends = await self._close_logs(cut, skip)
         changes = [change_to(TOPIC_WRITABLE, each) for each in cut]
         for topic, change in zip(cut, changes, strict=True):
-            for each in plans.partitions_in([topic]):
+            for each in partitions_in([topic]):
                 change.promotions.add(partition=each.partition, offset=ends[each])
         await self.finish(cut, changes)
 
@@ -189,7 +194,7 @@ class Promotion:
         await self._move_groups(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
-            for each in plans.partitions_in([topic]):
+            for each in partitions_in([topic]):
                 partition, branch = planned[each].change, planned[each].branch
                 change.branches.append(branch)
                 if partition.kept_offset < partition.end_offset:
@@ -201,7 +206,7 @@ class Promotion:
     async def finish(self, promoting: Sequence[TopicInfo], changes: Sequence[MirrorChange]) -> None:
         """Apply the changes that make the topics writable, and wait until their leaders accept writes."""
         promoted = await apply(self._client, promoting, changes)
-        await offsets_of(self._client, plans.partitions_in(promoted), "latest")
+        await offsets_of(self._client, partitions_in(promoted), "latest")
 
     def _uncut(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
         self._report.add(codes.ALREADY_CUT(topic=each.name) for each in mirrors if plans.is_cut(each))
@@ -217,7 +222,7 @@ class Promotion:
         """Return each partition's last stable offset and log end offset, waiting until all its records are
         replicated.
         """
-        partitions = plans.partitions_in(promoting)
+        partitions = partitions_in(promoting)
 
         async def ends(appends: MirrorAppends, each: TopicPartition) -> tuple[int, int]:
             topic = partitions[each]
@@ -231,7 +236,7 @@ class Promotion:
         self, mirrors: Sequence[TopicInfo], state: LinkState, ends: Mapping[TopicPartition, tuple[int, int]]
     ) -> dict[TopicPartition, PromotionPlan]:
         """Read what follows the restore point in each partition, and report where it is to be truncated."""
-        partitions = plans.partitions_in(mirrors)
+        partitions = partitions_in(mirrors)
         checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
 
         async def read(each: TopicPartition) -> MirrorLog:
@@ -274,7 +279,7 @@ class Promotion:
         """Store the offsets that are about to be cut, so that a repeated run also continues above them."""
         ends, records = {each.topic_partition: each.end_offset for each in self._report.partitions}, {}
         for topic in promoting:
-            used = state.used_offsets(topic, [ends[each] for each in plans.partitions_in([topic])])
+            used = state.used_offsets(topic, [ends[each] for each in partitions_in([topic])])
             if used != state.used_offsets(topic):
                 records[USED + topic.name] = used
         if records:
@@ -282,7 +287,7 @@ class Promotion:
 
     async def apply_deletions(self, promoting: Sequence[TopicInfo], points: Iterable[RestorePoint]) -> None:
         """Make the mirrors start where the source did at `points`. `_close_logs` does this for a failover."""
-        partitions = plans.partitions_in(promoting)
+        partitions = partitions_in(promoting)
         starts = {
             each: offsets.log_start_offset
             for point in points
@@ -311,7 +316,7 @@ class Promotion:
 
         Each log also skips offsets, to avoid reusing those that the source gave to uncopied records.
         """
-        partitions = plans.partitions_in(cut)
+        partitions = partitions_in(cut)
         branches = {
             (topic.name, each.partition): each.offset for topic in cut for each in topic.mirror.branches
         }

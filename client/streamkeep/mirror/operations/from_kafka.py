@@ -9,10 +9,9 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import for_each, topics_of_link
+from streamkeep.mirror.comparison.matching import Matcher
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.diverged import LogReader
-from streamkeep.mirror.kafka.source import KafkaSource
-from streamkeep.mirror.matching import Matcher
+from streamkeep.mirror.logs.diverged import LogReader
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.drill import DrillReport, judge_drill
 from streamkeep.mirror.operations.failover import Promotion
@@ -22,9 +21,10 @@ from streamkeep.mirror.operations.steps import Progress, StoredPoints, silently
 from streamkeep.mirror.operations.survey import Survey
 from streamkeep.mirror.operations.switchover import CATCH_UP_S, resume_copying
 from streamkeep.mirror.planning import is_compacted, settings_in
-from streamkeep.mirror.points import first_offsets, partitions_of
-from streamkeep.mirror.source import SourcePartition
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.points import first_offsets, partitions_in, partitions_of
+from streamkeep.mirror.progress.state import LinkState
+from streamkeep.mirror.sources.kafka.source import KafkaSource
+from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -168,7 +168,7 @@ async def _replaced_records(
     source: KafkaSource, destination: Client, mirrors: Sequence[TopicInfo], point: RestorePoint
 ) -> list[Finding]:
     """Return each partition whose last record is not the one that Kafka has at its offset."""
-    partitions, offsets = plans.partitions_in(mirrors), dict(partitions_of(point))
+    partitions, offsets = partitions_in(mirrors), dict(partitions_of(point))
 
     async def replaced(each: TopicPartition) -> int | None:
         peer = partitions[each].mirror
@@ -191,7 +191,7 @@ async def _differences(
     point: RestorePoint,
 ) -> list[Finding]:
     """Return each partition whose committed records up to `point` differ from Kafka's."""
-    partitions, found = plans.partitions_in(mirrors), []
+    partitions, found = partitions_in(mirrors), []
     if not partitions:
         return []
     async with aclosing(source.comparer(destination)) as comparer:

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator, Sequence
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of
-from streamkeep.mirror.group_offsets import CopiedGroups, commit_groups
-from streamkeep.mirror.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.group_offsets import CopiedGroups, commit_groups
+from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.operations.plans import Report, refuse
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError
 from streamkeep_common.findings import Finding, Severity
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo

@@ -10,8 +10,8 @@ from typing import Final
 
 from streamkeep.mirror import codes
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.points import partitions_in, partitions_of, point_of_partition
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.points import partitions_of, point_of_partition
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.findings import Finding, Severity, listed, merged, messages
@@ -27,8 +27,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
-
-__all__ = ["listed", "partitions_in"]
 
 DEFAULT_SKIP: Final = 10_000_000
 """How many offsets a failover skips, so that new records do not reuse the offsets of lost ones."""

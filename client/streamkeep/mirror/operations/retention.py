@@ -8,10 +8,10 @@ from collections.abc import Iterable, Sequence
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, offsets_of
-from streamkeep.mirror.kafka.retention import UNLIMITED, Copy, losses_of
 from streamkeep.mirror.planning import is_compacted, settings_in
-from streamkeep.mirror.points import partitions_in
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.state import LinkState
+from streamkeep.mirror.sources.kafka.retention import UNLIMITED, Copy, losses_of
 from streamkeep.offsets import AtTime
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError

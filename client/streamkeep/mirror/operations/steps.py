@@ -13,19 +13,13 @@ from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.mirror import codes
-from streamkeep.mirror.appending import Appender
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
-from streamkeep.mirror.diverged import DivergedWriter, LogReader
-from streamkeep.mirror.operations.plans import (
-    MirrorOperationError,
-    change_to,
-    cut_label,
-    ends_of,
-    partitions_in,
-    refuse,
-)
+from streamkeep.mirror.logs.appending import Appender
+from streamkeep.mirror.logs.diverged import DivergedWriter, LogReader
+from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, cut_label, ends_of, refuse
 from streamkeep.mirror.operations.truncation import DemotionPlan, PromotionPlan
-from streamkeep.mirror.state import LinkState, read_state, state_name
+from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.state import LinkState, read_state, state_name
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     StaleMirrorVersionError,
@@ -46,8 +40,6 @@ LOG_START_WAIT_S: Final = 3.0
 
 Progress = Callable[[str], None]
 """A callback that receives a progress message for the operator whenever an operation begins a step."""
-
-__all__ = ["admin_of", "for_each", "offsets_of", "with_retries"]
 
 
 def silently(_message: str) -> None:

@@ -10,15 +10,15 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics
-from streamkeep.mirror.cluster_source import ClusterSource, source_topic
 from streamkeep.mirror.comparison.compare import compare, concerning, lasting
 from streamkeep.mirror.comparison.gathering import gather
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.steps import POLL_S, StoredPoints
 from streamkeep.mirror.planning import TopicPlan, plan_topics
-from streamkeep.mirror.points import partitions_of
-from streamkeep.mirror.source import Source
+from streamkeep.mirror.progress.points import partitions_of
+from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
+from streamkeep.mirror.sources.source import Source
 from streamkeep_common.findings import Finding, Kind, Severity, listed
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR

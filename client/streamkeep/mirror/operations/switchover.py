@@ -19,8 +19,7 @@ from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link
-from streamkeep.mirror.cluster_source import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
+from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link, with_retries
 from streamkeep.mirror.comparison.gathering import selected_groups
 from streamkeep.mirror.comparison.records import last_batch_differences
 from streamkeep.mirror.config import LinkConfig
@@ -38,9 +37,10 @@ from streamkeep.mirror.operations.steps import (
     namesakes,
     open_transactions,
     silently,
-    with_retries,
 )
 from streamkeep.mirror.operations.survey import Survey, unselected_groups
+from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
@@ -262,5 +262,5 @@ async def cancel_switchover(
             await apply(destination, mirrors, [change_to(TOPIC_MIRROR, each) for each in mirrors])
             changes = [change_to(TOPIC_WRITABLE, each) for each in frozen]
         thawed = await apply(source, frozen, changes)
-        await offsets_of(source, plans.partitions_in(thawed), "latest")
+        await offsets_of(source, partitions_in(thawed), "latest")
     return report

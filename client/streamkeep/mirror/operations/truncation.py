@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from streamkeep.mirror import codes
-from streamkeep.mirror.checkpoints import epoch_at
-from streamkeep.mirror.diverged import Tail
+from streamkeep.mirror.logs.diverged import Tail
 from streamkeep.mirror.operations.plans import PartitionChange
 from streamkeep.mirror.planning import is_compacted, is_tiered, settings_in
-from streamkeep.mirror.points import first_offsets
+from streamkeep.mirror.progress.checkpoints import epoch_at
+from streamkeep.mirror.progress.points import first_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding, Kind
 from streamkeep_common.mirroring import skipped_offsets

@@ -9,8 +9,8 @@ from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
-from streamkeep.mirror.operations.plans import listed
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.findings import listed
 from streamkeep_common.mirroring import state_name
 
 ASK_S: Final = 3.0

@@ -7,10 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamkeep import Acl
-from streamkeep.mirror import Endpoint, LinkConfig, checkpoints
-from streamkeep.mirror.frames import Chunk
+from streamkeep.mirror import Endpoint, LinkConfig
+from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.mirror.planning import acl_changes
-from streamkeep.mirror.points import (
+from streamkeep.mirror.progress import checkpoints
+from streamkeep.mirror.progress.points import (
     MAX_PENDING,
     PendingPoint,
     PendingPoints,
@@ -19,7 +20,7 @@ from streamkeep.mirror.points import (
     is_complete,
     point_of_partition,
 )
-from streamkeep.mirror.source import SourceTopic
+from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, MirrorCut, MirrorRecord

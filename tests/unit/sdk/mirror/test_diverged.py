@@ -2,7 +2,7 @@
 
 import random
 
-from streamkeep.mirror.diverged import Tail, diverged_topic
+from streamkeep.mirror.logs.diverged import Tail, diverged_topic
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader
 from streamkeep_common.records.frame import ABORT
 from streamkeep_common.topics import check_topic_name

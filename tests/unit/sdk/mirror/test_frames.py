@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from streamkeep import TopicPartition, errors
-from streamkeep.mirror.fetching import FrameReader
-from streamkeep.mirror.frames import CHUNK_BYTES, chunks_of
+from streamkeep.mirror.logs.fetching import FrameReader
+from streamkeep.mirror.logs.frames import CHUNK_BYTES, chunks_of
 from streamkeep_common.records import decode_batch
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.broker_pb2 import FetchedPartition

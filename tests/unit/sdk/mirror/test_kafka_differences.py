@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamkeep.mirror.kafka.converting import KafkaRecord
-from streamkeep.mirror.kafka.differences import Differences
+from streamkeep.mirror.sources.kafka.converting import KafkaRecord
+from streamkeep.mirror.sources.kafka.differences import Differences
 
 LOGS = st.lists(
     st.tuples(st.sampled_from([b"a", b"b", b"c"]), st.sampled_from([None, b"1", b"2"])), max_size=12

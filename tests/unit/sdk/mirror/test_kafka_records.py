@@ -7,8 +7,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from streamkeep import errors
-from streamkeep.mirror import frames
-from streamkeep.mirror.kafka.converting import FRAME_BYTES, KafkaConfig, KafkaRecord, chunks_of, settings_of
+from streamkeep.mirror.logs import frames
+from streamkeep.mirror.sources.kafka.converting import (
+    FRAME_BYTES,
+    KafkaConfig,
+    KafkaRecord,
+    chunks_of,
+    settings_of,
+)
 from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH
 from streamkeep_common.records import Codec, decode_batch
 from streamkeep_proto.v1.records_pb2 import LogSegment

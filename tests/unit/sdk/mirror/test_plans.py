@@ -5,10 +5,10 @@ import pytest
 from streamkeep import TopicPartition
 from streamkeep.mirror import MirrorOperationError, codes
 from streamkeep.mirror.comparison.stored import MAX_OF_A_KIND, stored_findings, to_stored
-from streamkeep.mirror.diverged import Tail
+from streamkeep.mirror.logs.diverged import Tail
 from streamkeep.mirror.operations.plans import judge_switchover
 from streamkeep.mirror.operations.truncation import Divergence, MirrorLog, plan_demotion, plan_promotion
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, CUT_TAIL, TOPIC_MIRROR, MirrorBranch
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredComparison, StoredFinding

@@ -9,12 +9,12 @@ from typing import TypeVar
 
 from streamkeep.client import Client
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.kafka.admin import KafkaAdmin
-from streamkeep.mirror.kafka.comparing import Comparer
-from streamkeep.mirror.kafka.converting import EPOCH, settings_of
-from streamkeep.mirror.kafka.reading import KafkaReaders
-from streamkeep.mirror.kafka.requests import GroupOffsets, KafkaGroup, KafkaRequests
-from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
+from streamkeep.mirror.sources.kafka.admin import KafkaAdmin
+from streamkeep.mirror.sources.kafka.comparing import Comparer
+from streamkeep.mirror.sources.kafka.converting import EPOCH, settings_of
+from streamkeep.mirror.sources.kafka.reading import KafkaReaders
+from streamkeep.mirror.sources.kafka.requests import GroupOffsets, KafkaGroup, KafkaRequests
+from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     ClusterMismatchError,

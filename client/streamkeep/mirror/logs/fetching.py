@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 
 from streamkeep.client import Client
-from streamkeep.mirror.frames import Chunk, chunks_of
-from streamkeep.mirror.streams import DEAD_S, StreamPool, Subscription
+from streamkeep.mirror.logs.frames import Chunk, chunks_of
+from streamkeep.mirror.logs.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto
 from streamkeep_common.fetch_stream import FetchStream

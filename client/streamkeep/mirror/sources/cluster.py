@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Sequence
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
 from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
-from streamkeep.mirror.fetching import FrameFetcher
-from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
+from streamkeep.mirror.logs.fetching import FrameFetcher
+from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.routing import Asked, ask_leaders
 from streamkeep_common.errors import (
     StreamkeepError,

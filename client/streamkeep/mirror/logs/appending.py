@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 
 from streamkeep.client import Client
-from streamkeep.mirror.streams import DEAD_S, StreamPool, Subscription
+from streamkeep.mirror.logs.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import from_proto
 from streamkeep_common.fetch_stream import SubscriptionStream

@@ -13,10 +13,16 @@ from confluent_kafka import KafkaError, KafkaException
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.kafka.admin import TIMEOUT_S, KafkaAdmin, error_of
-from streamkeep.mirror.kafka.converting import KafkaRecord
-from streamkeep.mirror.kafka.differences import Differences
-from streamkeep.mirror.kafka.reading import POLL_S, ROUND_BYTES, ROUND_RECORDS, new_consumer, record_of
+from streamkeep.mirror.sources.kafka.admin import TIMEOUT_S, KafkaAdmin, error_of
+from streamkeep.mirror.sources.kafka.converting import KafkaRecord
+from streamkeep.mirror.sources.kafka.differences import Differences
+from streamkeep.mirror.sources.kafka.reading import (
+    POLL_S,
+    ROUND_BYTES,
+    ROUND_RECORDS,
+    new_consumer,
+    record_of,
+)
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidBatchError, UnavailableError
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from streamkeep.admin.admin import Admin
 from streamkeep.mirror import planning
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.source import Source
+from streamkeep.mirror.copying.destination import Destination
+from streamkeep.mirror.sources.source import Source
 from streamkeep_common.authorization.terms import SUBJECT
 from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
 from streamkeep_common.mirroring import MIRROR_STATES

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from datetime import datetime
 
-from streamkeep.mirror.matching import source_frame
+from streamkeep.mirror.comparison.matching import source_frame
 from streamkeep.mirror.planning import is_compacted
-from streamkeep.mirror.source import Source, SourcePartition, SourceTopic
+from streamkeep.mirror.sources.source import Source, SourcePartition, SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import TRANSACTIONAL
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, MirrorCut

@@ -18,7 +18,7 @@ from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.config import DIVERGED_SUFFIX
-from streamkeep.mirror.fetching import FrameFetcher
+from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Delivery
 from streamkeep.producer.producer import Producer

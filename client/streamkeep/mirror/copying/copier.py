@@ -14,15 +14,15 @@ from functools import partial
 
 from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.groups.offsets import CommittedOffset
-from streamkeep.mirror import checkpoints
-from streamkeep.mirror.appending import Appender
-from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.diverged import save_tail
-from streamkeep.mirror.frames import Chunk
-from streamkeep.mirror.matching import Matcher
-from streamkeep.mirror.points import first_offsets, point_of_partition
-from streamkeep.mirror.source import Reader, Source, SourcePartition
-from streamkeep.mirror.state import read_checkpoints
+from streamkeep.mirror.comparison.matching import Matcher
+from streamkeep.mirror.copying.destination import Destination
+from streamkeep.mirror.logs.appending import Appender
+from streamkeep.mirror.logs.diverged import save_tail
+from streamkeep.mirror.logs.frames import Chunk
+from streamkeep.mirror.progress import checkpoints
+from streamkeep.mirror.progress.points import first_offsets, point_of_partition
+from streamkeep.mirror.progress.state import read_checkpoints
+from streamkeep.mirror.sources.source import Reader, Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (

@@ -11,7 +11,7 @@ from typing import Any
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
-from streamkeep.mirror.kafka.tokens import TRUE, Tokens, trusted_certificates
+from streamkeep.mirror.sources.kafka.tokens import TRUE, Tokens, trusted_certificates
 from streamkeep_common.errors import UnsupportedFeatureError
 
 _UNSUPPORTED = ("ssl.engine.location", "sasl.oauthbearer.metadata.authentication.type")

@@ -19,7 +19,7 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented,
 )
 
 from streamkeep.mirror.config import KAFKA_SCHEME, Endpoint, LinkFileError
-from streamkeep.mirror.kafka.converting import KafkaConfig
+from streamkeep.mirror.sources.kafka.converting import KafkaConfig
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     AuthenticationFailedError,

@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.source import SourceTopic
+from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, epoch_at
+from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo

@@ -19,18 +19,18 @@ import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
 
 from streamkeep.mirror.config import SOURCE_CODEC, STATE_PREFIX, LinkConfig
-from streamkeep.mirror.fetching import BUDGET_BYTES, MAX_WINDOW_BYTES
-from streamkeep.mirror.frames import Chunk
-from streamkeep.mirror.kafka.admin import (
+from streamkeep.mirror.logs.fetching import BUDGET_BYTES, MAX_WINDOW_BYTES
+from streamkeep.mirror.logs.frames import Chunk
+from streamkeep.mirror.sources.kafka.admin import (
     FIXED_PROPERTIES,
     KafkaAdmin,
     client_properties,
     error_of,
     invalid_properties,
 )
-from streamkeep.mirror.kafka.converting import EPOCH, KafkaRecord, chunks_of, codec_of
-from streamkeep.mirror.kafka.requests import KafkaRequests
-from streamkeep.mirror.source import SourcePartition
+from streamkeep.mirror.sources.kafka.converting import EPOCH, KafkaRecord, chunks_of, codec_of
+from streamkeep.mirror.sources.kafka.requests import KafkaRequests
+from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from streamkeep.mirror.kafka.converting import KafkaRecord, can_be_copied
+from streamkeep.mirror.sources.kafka.converting import KafkaRecord, can_be_copied
 from streamkeep_common.records.compacted import NO_TIMESTAMP
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from streamkeep.mirror.frames import Chunk
+from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint

@@ -14,8 +14,8 @@ from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import fetch_offsets
-from streamkeep.mirror import checkpoints
 from streamkeep.mirror.config import STATE_PREFIX
+from streamkeep.mirror.progress import checkpoints
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger

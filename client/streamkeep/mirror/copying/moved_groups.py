@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from streamkeep.groups.offsets import CommittedOffset
-from streamkeep.mirror.state import LinkState
+from streamkeep.mirror.progress.state import LinkState
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import PartitionOffset
 

@@ -20,7 +20,7 @@ from kafka.protocol.consumer import FetchRequest, OffsetFetchRequest
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
 
 from streamkeep.mirror.config import KAFKA_SCHEME, Endpoint
-from streamkeep.mirror.kafka.security import security_settings
+from streamkeep.mirror.sources.kafka.security import security_settings
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.limits import KIB, MIB

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
-from streamkeep.mirror.frames import Chunk
+from streamkeep.mirror.logs.frames import Chunk
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, MirrorCut, MirrorRecord
 from streamkeep_proto.v1.mirror_state_pb2 import CopyStart, EpochSeed, MirrorCheckpoint, SourceEpoch
 

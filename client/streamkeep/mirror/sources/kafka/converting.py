@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from streamkeep.mirror.frames import Chunk
+from streamkeep.mirror.logs.frames import Chunk
 from streamkeep_common.errors import InvalidBatchError, InvalidSettingError, StreamkeepError
 from streamkeep_common.limits import (
     KIB,

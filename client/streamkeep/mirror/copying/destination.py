@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
-from streamkeep.mirror.appending import MirrorAppends
 from streamkeep.mirror.catalog import Catalog
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.diverged import LogReader
-from streamkeep.mirror.state import LinkState, ensure_state_topic, state_name
+from streamkeep.mirror.logs.appending import MirrorAppends
+from streamkeep.mirror.logs.diverged import LogReader
+from streamkeep.mirror.progress.state import LinkState, ensure_state_topic, state_name
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR

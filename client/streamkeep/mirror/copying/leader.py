@@ -21,22 +21,21 @@ from streamkeep.admin.mirror_topics import (
     create_mirror,
 )
 from streamkeep.mirror import codes, planning
-from streamkeep.mirror.acls import AclCopier
-from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.comparison.compare import differences, lasting
 from streamkeep.mirror.comparison.facts import Facts
 from streamkeep.mirror.comparison.gathering import gather
+from streamkeep.mirror.comparison.matching import source_frame
 from streamkeep.mirror.comparison.stored import stored_findings, to_stored
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.group_offsets import commit_groups
-from streamkeep.mirror.matching import source_frame
-from streamkeep.mirror.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.acls import AclCopier
+from streamkeep.mirror.copying.destination import Destination
+from streamkeep.mirror.copying.group_offsets import commit_groups
+from streamkeep.mirror.copying.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.starts import first_cuts
 from streamkeep.mirror.planning import State, TopicPlan
-from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
-from streamkeep.mirror.source import Source, SourceCluster, SourcePartition, SourceTopic
-from streamkeep.mirror.starts import first_cuts
-from streamkeep.mirror.state import (
+from streamkeep.mirror.progress.checkpoints import MAX_ERROR_BYTES
+from streamkeep.mirror.progress.points import PendingPoint, PendingPoints, Progress, covers, stored_points
+from streamkeep.mirror.progress.state import (
     ACLS,
     COMPARISON,
     PENDING,
@@ -46,6 +45,7 @@ from streamkeep.mirror.state import (
     read_checkpoints,
     write_state,
 )
+from streamkeep.mirror.sources.source import Source, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.mirror.status import topic_status
 from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer

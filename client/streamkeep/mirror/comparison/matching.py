@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from contextlib import aclosing, closing
 
-from streamkeep.mirror.diverged import LogReader, decode_frame
-from streamkeep.mirror.source import Source, SourcePartition
+from streamkeep.mirror.logs.diverged import LogReader, decode_frame
+from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep_common.errors import InvalidBatchError, OffsetOutOfRangeError
 from streamkeep_common.records import CONTROL, FrameHeader
 from streamkeep_common.tasks import AutoResetEvent

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.mirror.catalog import admin_of
-from streamkeep.mirror.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error

@@ -1,0 +1,1 @@
+"""What a link stores about how far it has copied."""

@@ -1,0 +1,1 @@
+"""The clusters that a link can copy from."""
