@@ -97,7 +97,9 @@ class Typist:
             _KAFKA_ADDRESS, self.kafka_bootstrap
         )
         if re.search(r" dev .*--detach$", line):
-            processes = json.loads(self.run(["bash", "-c", f"{line} {self._ports} -o json"]))
+            # A reader's cluster has a registry, which --port-base alone would leave out.
+            registry = "" if re.search("registry|--secure", line) else "--registry-port 0"
+            processes = json.loads(self.run(["bash", "-c", f"{line} {self._ports} {registry} -o json"]))
             self.bootstrap = processes[0]["address"]
             self.kafka_bootstrap = [each for each in processes if each["role"] == "broker"][-1][
                 "kafka_address"

@@ -39,7 +39,7 @@ T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def _bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket") -> F:
+def bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket") -> F:
     # Ignoring a broker's endpoint would send its keys' requests to the provider's own servers.
     variables = [f"STREAMKEEP_{prefix.upper()}", *(["STREAMKEEP_BROKER_TIER"] if prefix == "tier" else [])]
     function = click.option(
@@ -80,7 +80,7 @@ def backup() -> None:
     metavar="SECONDS",
     help="Fail if the backup takes longer.",
 )
-@_bucket_options
+@bucket_options
 @cluster_options
 @pass_invocation
 def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: str, **options: Any) -> None:
@@ -92,7 +92,7 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
     from streamctl.connection import ask
     from streamkeep.backup import create_backup
 
-    opener = partial(_open, options=tier_options, credentials=tier_credentials)
+    opener = partial(open_bucket_at, options=tier_options, credentials=tier_credentials)
     with _bar(partial(progress_bar, "uploading partitions")) as progress:
         info = ask(invocation, lambda it: create_backup(it.client, opener, progress=progress, **options))
     emit(invocation, asdict(info), _table([info]))
@@ -101,7 +101,7 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
 
 @backup.command("list")
 @click.argument("url")
-@_bucket_options
+@bucket_options
 @local_list_options
 @pass_invocation
 def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_credentials: str) -> None:
@@ -114,7 +114,7 @@ def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_creden
 @backup.command()
 @click.argument("url")
 @_name_option
-@_bucket_options
+@bucket_options
 @local_options
 @pass_invocation
 def verify(
@@ -140,8 +140,8 @@ def verify(
 @click.argument("url")
 @click.argument("destination")
 @_name_option
-@_bucket_options
-@partial(_bucket_options, prefix="destination", whose="destination")
+@bucket_options
+@partial(bucket_options, prefix="destination", whose="destination")
 @local_options
 @pass_invocation
 def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | None, **access: str) -> None:
@@ -181,7 +181,7 @@ def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | N
     metavar="OFFSETS",
     help="Leave this many offsets unused, so that new records do not reuse those of lost ones.",
 )
-@_bucket_options
+@bucket_options
 @dry_run_option
 @yes_option
 @cluster_options
@@ -333,7 +333,7 @@ def _time_ms(text: str) -> int:
     return at.value
 
 
-def _open(url: str, *, options: str, credentials: str) -> Bucket:
+def open_bucket_at(url: str, *, options: str, credentials: str) -> Bucket:
     from streamkeep.backup import open_bucket
 
     with usage_errors():
@@ -344,7 +344,7 @@ def _open(url: str, *, options: str, credentials: str) -> Bucket:
 async def _archive(url: str, options: str, credentials: str) -> AsyncIterator[Archive]:
     from streamkeep.backup import Archive
 
-    async with Archive(_open(url, options=options, credentials=credentials)) as archive:
+    async with Archive(open_bucket_at(url, options=options, credentials=credentials)) as archive:
         yield archive
 
 

@@ -33,6 +33,10 @@ def reuse_offsets():
     return patch.object(restoring._Restore, "promote", lambda self, topics, _skip: rightly(self, topics, 0))
 
 
+def keep_retention():
+    return patch.object(plans, "NO_RETENTION", {})
+
+
 def leave_transactions_open():
     return patch.object(Appender, "abort_open_transactions", AsyncMock())
 
@@ -76,6 +80,7 @@ MUTANTS = _OF_MIRRORS + tuple(
         ("backup-no-lease", "a backup lets records be deleted before they are uploaded", take_no_lease),
         ("restore-new-origin", "a restored topic gets a new origin id", forget_origin_ids),
         ("restore-no-skip", "a restore reuses the offsets of lost records", reuse_offsets),
+        ("restore-retains", "retention deletes what a restore has brought back", keep_retention),
         ("restore-left-open", "a restore leaves the point's transactions open", leave_transactions_open),
     )
 )

@@ -8,23 +8,30 @@ repartition topic. Another producer keeps transactions open and aborts them.
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
+from pathlib import Path
 
 from streamkeep import Consumer, Producer
-from streamkeep.backup import BackupError, create_backup, restore_backup, verify_backup
+from streamkeep.backup import BackupError, apply_retention, create_backup, restore_backup, verify_backup
 from streamkeep.errors import StreamkeepError
 from streamkeep_common.tasks import cancel_and_wait
+from streamkeep_coordinator.storage.force import recover_by_force
 from tests.sim.backups.world import few_partitions, started
 from tests.sim.bucket import BucketFaults
+from tests.sim.recovery.copies import restore, take_copy
 from tests.sim.seed_run import Result, run_story
 from tests.sim.violation import require
+from tests.sim.whole_cluster import DATA
 
 EXACT = "a backup restores its point exactly"
 COMPLETES = "a backup completes while records are being deleted"
+KEPT = "a restore deletes nothing until the operator applies the retention"
 RESUMES = "applications resume in a restored cluster"
-REQUIRED = ("restore killed", "backup killed", "broker killed")
+REQUIRED = ("restore killed", "backup killed", "broker killed", "recovered", "disks restored", "object lost")
 FAULTS = BucketFaults(failure=0.05, lost_response=0.05, late=0.03, slow=0.03, late_s=1.0)
 KEYS = 3
+OLD_MS = 3_600_000
 TOPICS = ("log", "scratch", "table")
 
 
@@ -163,12 +170,52 @@ async def check_resumption(world, ledger):
     require(record.value == b"new" and is_new, RESUMES, f"a new record has the used offset {record.offset}")
 
 
+async def have_an_accident(world, rng):
+    """Lose the east's coordinator, its disks' latest state or an object, and follow the procedure."""
+    east, kind = world.east, rng.choice(("recovered", "disks restored", "object lost"))
+    world.simulation.note(kind)
+    if kind == "object lost":
+        await world.back_up(wait_s=40)
+        del world.bucket.objects[
+            rng.choice(sorted(each for each in world.bucket.objects if each.endswith(".log")))
+        ]
+        await world.sleep(2)  # for listings to catch up
+        plan = await east.admin.repair_tier(validate_only=True)
+        require(not any(each.offsets for each in plan.details), EXACT, f"records on disk are gone: {plan}")
+        await east.admin.repair_tier(plan=plan)
+        return
+    coordinator = east.cluster.coordinators[1]
+    hosts = [coordinator, *east.cluster.brokers.values()]
+    copies = [(each, take_copy(each)) for each in (hosts if kind == "disks restored" else hosts[:1])]
+    await world.back_up(wait_s=40)
+    for each in hosts:
+        each.kill()
+    await world.sleep(3)  # for late requests and listings
+    for each, copy in copies:
+        restore(each, copy)
+    recover_by_force(coordinator.disk, Path(DATA), rng, now_ms=coordinator.disk.now_ms())
+    await east.cluster.start()
+    await rng.choice((east.admin.adopt_bucket, east.admin.ignore_bucket))(timeout_ms=120_000)
+
+
+async def check_retention(world):
+    """Let the west's retention see a time at which the records of `old` have expired."""
+    for host in world.west.cluster.brokers.values():
+        clock = host.machine.component.logs.retention_clock
+        clock.now_ms = partial(int, clock.now_ms() + 2 * OLD_MS)
+    await world.sleep(2)
+    require(await world.west.values("old") == [[b"old"] * 3], KEPT, "restored records have expired")
+    require(list(await apply_retention(world.west.client, ["old"])) == ["old"], KEPT, "none was held")
+
+
 async def story(simulation):
     rng, ledger = simulation.rng("story"), Ledger()
     async with started(simulation, brokers=rng.choice([1, 1, 3])) as world:
         await world.create_topic("log")
         await world.create_topic("scratch", 1)
         await world.create_topic("table", 1, cleanup_policy="compact")
+        await world.create_topic("old", 1, retention_ms=OLD_MS)
+        await world.east.write("old", [b"old"] * 3)
         world.bucket.faults = FAULTS
         writers = [asyncio.create_task(each) for each in (write(world, ledger), abort(world, rng))]
         try:
@@ -179,16 +226,22 @@ async def story(simulation):
         for backup, _ in backups:
             problems = (await verify_backup(world.archive(), backup.name)).problems
             require(not problems, EXACT, str(problems))
+        if rng.random() < 0.5:
+            world.bucket.heal()
+            await have_an_accident(world, rng)
+            backups = [(await world.back_up(wait_s=60), max(ledger.acknowledged, default=0))]
+            world.bucket.faults = FAULTS
         backup, before = rng.choice(backups)
 
-        def restore(client):
+        def run_restore(client):
             return restore_backup(client, world.archive(client=client), backup.name)
 
         for _ in range(2):
-            await run_killed(world, world.west, restore, rng.uniform(0, 0.8), "restore killed")
-        await asyncio.gather(restore(world.west.client), restart_a_broker(world, world.west, rng))
+            await run_killed(world, world.west, run_restore, rng.uniform(0, 0.8), "restore killed")
+        await asyncio.gather(run_restore(world.west.client), restart_a_broker(world, world.west, rng))
         await check_records(world, ledger, before)
         await check_resumption(world, ledger)
+        await check_retention(world)
     return Result.of(simulation)
 
 

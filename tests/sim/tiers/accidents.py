@@ -4,6 +4,7 @@ Each takes a running `TiersWorld`, and raises InvariantError if its promise is b
 """
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -11,7 +12,9 @@ from streamkeep import AtTime
 from streamkeep.errors import InvalidRequestError
 from streamkeep_broker.tier.audit import AUDIT_S
 from streamkeep_common import methods
+from streamkeep_common.seams.bucket import BucketDeniedError
 from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
+from tests.sim.bucket import SimBucket
 from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, SAME, WHOLE
 from tests.sim.tiers.scenes import FIRST, T, elect, leader_address, offloaded
 from tests.sim.tiers.world import COMPACTED, DELAY_S
@@ -240,6 +243,18 @@ async def nothing_is_uploaded_into_an_empty_mount_point(world):
     await goes_on(world)
 
 
+async def a_deleted_topic_that_cannot_leave_the_bucket_is_reported(world):
+    await offloaded(world)
+    with patch.object(SimBucket, "delete", side_effect=BucketDeniedError("Access Denied")):
+        await world.admin.delete_topic(T)
+        await asyncio.sleep(2 * DELAY_S)
+        status = await world.admin.describe_tier()
+        assert not status.is_healthy and "Access Denied" in status.sweep_problem
+    await world.check_no_orphans()
+    await asyncio.sleep(DELAY_S)
+    assert (await world.admin.describe_tier()).is_healthy
+
+
 async def recent_records_are_found_by_epoch_and_time_without_the_bucket(world):
     await offloaded(world)
     epoch = world.pointer(T).last_epoch
@@ -277,6 +292,7 @@ ACCIDENTS = (
     a_lost_manifest_or_marker_loses_no_record,
     a_lost_bucket_is_replaced_with_what_the_disks_have,
     nothing_is_uploaded_into_an_empty_mount_point,
+    a_deleted_topic_that_cannot_leave_the_bucket_is_reported,
     recent_records_are_found_by_epoch_and_time_without_the_bucket,
     a_timestamp_in_the_future_keeps_no_segment_on_disk,
 )

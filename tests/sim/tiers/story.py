@@ -1,5 +1,5 @@
 """One seed: plain, transactional and keyed writers and a rereading consumer on tiered topics, under faults
-of the bucket, the servers and the network; then the verdict.
+of the bucket, the servers and the network; then an accident with its procedure, and the verdict.
 """
 
 import asyncio
@@ -9,8 +9,8 @@ from streamkeep import AtTime
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
 from tests.sim.bucket import ALL_FAULTS
 from tests.sim.seed_run import Result, run_story
-from tests.sim.tiers.judge import NO_WAIT, SAME
-from tests.sim.tiers.world import COMPACTED, TiersWorld, shortened
+from tests.sim.tiers.judge import HANDS_OFF, NO_WAIT, SAME
+from tests.sim.tiers.world import COMPACTED, TIERED, TiersWorld, shortened
 from tests.sim.violation import require
 
 FAULTS = 8
@@ -20,6 +20,7 @@ REQUIRED = (
     *("released", "swept", "aborted batch uploaded", "reread", "records deleted", "expired", "follower read"),
     *("killed", "power cut", "disk replaced", "paused", "cut off", "coordinator killed"),
     *("bucket stalled", "bucket down", "tier off"),
+    *("coordinator recovered", "disks restored", "rebuilt", "adopted", "ignored", "object lost"),
 )
 """Over a hundred seeds none of these may be zero."""
 
@@ -28,7 +29,9 @@ class Story:
     def __init__(self, world):
         self.world, self.rng, self.note = world, world.rng, world.note
         self.cluster = world.cluster
-        self.is_over = False
+        self.is_over = self.has_recovered = False
+        self.first_kept = 0
+        """The first offset of events-0 that no repair has given up."""
 
     async def play(self):
         world = self.world
@@ -40,6 +43,9 @@ class Story:
         world.bucket.faults = ALL_FAULTS
         clients = [self.write(), self.write_table(), self.transact("a"), self.transact("b"), self.reread()]
         await asyncio.gather(*clients, self.trouble())
+        await self.judge()
+        await self.rng.choice((self.recover, self.recover, self.lose_objects))()
+        await self.write_some()
         await self.judge()
 
     # --- clients ---
@@ -172,9 +178,58 @@ class Story:
         await asyncio.sleep(self.rng.uniform(1, 5))
         await self.world.admin.alter_topic_settings(topic, set={"tier": "on"})
 
+    # --- accidents ---
+
+    async def write_some(self):
+        for topic, partition in PARTITIONS:
+            await self.world.write(topic, self.rng.randint(1, 50), partition=partition)
+        await self.world.write("table", 3, key=b"0")
+
+    async def recover(self):
+        """Lose the coordinator, and go on from a copy of it, a copy of all disks, or the logs alone."""
+        world, kind = self.world, self.rng.choice(("coordinator recovered", "disks restored", "rebuilt"))
+        await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+        copy = None if kind == "rebuilt" else world.copy(disks=kind == "disks restored")
+        await self.write_some()
+        await self.until_uploaded()
+        await asyncio.sleep(self.rng.uniform(1, 12))
+        await world.recover(copy)
+        self.note(kind)
+        adopts = self.rng.random() < 0.5
+        if kind == "disks restored":  # a compacted topic's log always wins
+            world.judge.ledgers.update(
+                {it: each for it, each in copy[1].items() if not adopts or it[0] == "table"}
+            )
+        world.judge.expects_damage = True  # the manifests of an old copy may have been swept
+        writing = asyncio.ensure_future(world.write("events", 3))
+        await asyncio.sleep(self.rng.uniform(0, 10))
+        require(not writing.done(), HANDS_OFF, "a write was acknowledged before the choice")
+        self.note("adopted" if adopts else "ignored")
+        await (world.adopt if adopts else world.ignore)()
+        await writing
+        # The original has gone on applying its retention.
+        await world.repair({("expiring", 0): range(world.pointer("expiring").end_offset)})
+        for topic in ("events", "expiring", "table") if kind == "rebuilt" else ():
+            await world.admin.alter_topic_settings(topic, set=TIERED)
+        self.has_recovered = True
+
+    async def lose_objects(self):
+        world, named, lost = self.world, self.rng.choice((*PARTITIONS[:2], ("table", 0))), set()
+        entries = world.entries(*named)
+        for key in self.rng.sample(sorted(entries), min(len(entries), self.rng.randint(1, 3))):
+            self.note("object lost")
+            world.lose(key)
+            lost.update(range(entries[key].base_offset, entries[key].end_offset))
+        for key in world.keys(world.pointer(*named).manifest) if entries and self.rng.random() < 0.3 else ():
+            world.lose(key)
+        await self.crash(world.leader(*named))
+        gone = (await world.repair({named: lost})).get(("events", 0), ())
+        while self.first_kept in gone:
+            self.first_kept += 1
+
     # --- the verdict ---
 
-    async def judge(self):
+    async def until_uploaded(self):
         world = self.world
         for named in (*PARTITIONS, ("table", 0)):
             end = max(world.judge.ledgers[named], default=-1) + 1
@@ -183,15 +238,19 @@ class Story:
                 "everything is uploaded",
                 named,
             )
+
+    async def judge(self):
+        world = self.world
+        await self.until_uploaded()
         await world.until(lambda: not world.bucket.in_flight, "late requests arrive")
         await world.check_no_orphans()
         for topic, partition in (*PARTITIONS, ("table", 0)):
             world.judge.check_tier(world.image, world.image.topic(topic), partition)
-        await world.read_all("events", 0)
+        await world.read_all("events", 0, start=self.first_kept)
         await world.read_all("events", 1, start=world.pointer("events", 1).start_offset)
         start = world.pointer("expiring").start_offset
         await world.read_all("expiring", start=start)
-        if start:
+        if start and not self.has_recovered:
             self.note("expired")
             require(world.pointer("expiring").size_bytes >= 9000, SAME, "retention deleted too much")
         await self.check_times(("events", 1))

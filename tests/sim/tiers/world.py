@@ -204,6 +204,11 @@ class TiersWorld:
         for each, files in [(host, {})] if copy is None else copy[0]:
             restore(each, files)
         if copy is None:
+            for named, ledger in self.judge.ledgers.items():  # a compacted topic becomes an ordinary one
+                topic = self.image.topic(named[0])
+                if topic is not None and "compact" in topic.settings.get("cleanup_policy", ""):
+                    last = {each.key: at for at, each in sorted(ledger.items())}
+                    self.judge.ledgers[named] = {at: ledger[at] for at in last.values() if ledger[at].value}
             found = rebuild([take_inventory(it.disk, Path(DATA)) for it in self.cluster.brokers.values()])
             names = {
                 "cluster_id": found.cluster_id,

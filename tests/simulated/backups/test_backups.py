@@ -3,19 +3,22 @@
 make sim WORLD=backups SEEDS=300 FROM=0
 """
 
+import asyncio
 from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
 
 from streamctl.reports.health import ClusterState, problems
-from streamkeep import QueueConsumer
+from streamkeep import Consumer, Producer, QueueConsumer
 from streamkeep.admin.admin import Admin
-from streamkeep.backup import BackupError, copy_backup, creating, tiers, verify_backup
+from streamkeep.admin.settings import overrides_in
+from streamkeep.backup import BackupError, apply_retention, copy_backup, creating, tiers, verify_backup
 from streamkeep_broker.tier import pointers
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
+from streamkeep_common.tier import manifests
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 from tests.sim.backups.story import run_seed
@@ -262,3 +265,172 @@ async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
         (warning,) = (await world.back_up(exclude=["secret"])).warnings
         assert "tier=off" in warning
         assert not (await world.back_up(topics=["t"])).warnings
+
+
+async def health_notices(region):
+    found = problems(ClusterState(DescribeQuorumResponse(), [], await region.admin.describe_topics(), {}))
+    return [each.problem for each in found if each.kind == "restore"]
+
+
+@with_a_bucket
+async def test_restored_records_stay_until_their_retention_is_applied_and_health_says_so(world):
+    east = world.east
+    await world.create_topic("t", 1, retention_ms="10s", retention_bytes="1MiB")
+    await east.write("t", [b"a"])
+    await world.back_up()
+    await world.sleep(15)
+    report = await world.restore(east, topics=["t"], rename_to="again")
+    assert "`streamctl backup apply-retention again`" in report.warnings[-1]
+    await world.sleep(15)
+    assert await east.values("again") == [[b"a"]] and "apply-retention" in (await health_notices(east))[0]
+    await world.back_up()
+    assert "again" in (await world.restore()).warnings[-1]
+    limits = {"retention_ms": "10000", "retention_bytes": "1048576"}
+    assert (
+        await apply_retention(east.client)
+        == await apply_retention(world.west.client, ["again"], keep=True)
+        == {"again": limits}
+    )
+    settings = [await each.admin.describe_topic_settings("again") for each in (east, world.west)]
+    assert [each["retention_ms"].value for each in settings] == ["10000", "-1"]
+    assert not await health_notices(east)
+    with pytest.raises(BackupError, match="no restore has suspended"):
+        await apply_retention(east.client, ["again"])
+
+
+@with_a_bucket
+async def test_a_restore_that_a_running_group_would_stop_changes_nothing(world):
+    east = world.east
+    for topic in ("t", "other"):
+        await world.create_topic(topic, 1)
+    await east.write("t", [b"a", b"b"])
+    await east.admin.alter_group_offsets("g", {("t", 0): 1})
+    await world.back_up()
+    await east.admin.delete_topic("t")
+    async with Consumer(east.client, group="g") as consumer:
+        await consumer.subscribe(["other"])
+        for dry_run in (True, False):
+            with pytest.raises(BackupError, match=r"g \(consumers are running"):
+                await world.restore(east, topics=["t"], dry_run=dry_run)
+    assert await east.values("t") is None
+    await world.restore(east, topics=["t"])
+    assert await east.offset("t") == 1
+
+
+@with_a_bucket
+async def test_a_half_restored_topic_cannot_be_read_and_a_commit_in_it_does_not_count(world):
+    west = world.west
+    _, (_, _, third) = await three_objects(world)
+    await world.east.admin.alter_group_offsets("g", {("t", 0): 1})
+    await world.back_up()
+    intact = world.bucket.objects[third]
+    world.bucket.flip_bit(third, 110)
+    with pytest.raises(BackupError, match=third):
+        await world.restore()
+    assert "incomplete" in str((await west.admin.list_offsets({("t", 0): "latest"}))["t", 0])
+    async with Consumer(west.client) as consumer:
+        await consumer.assign({("t", 0): 0})
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(consumer.next_batches(), 3)
+    await west.admin.alter_group_offsets("g", {("t", 0): 2})
+    world.bucket.objects[third] = intact
+    await world.restore()
+    assert (await west.values("t"), await west.offset("t")) == ([[b"a", b"b", b"c"]], 1)
+
+
+@with_a_bucket
+async def test_topics_that_never_had_a_record_are_replaced_and_an_emptied_one_is_not(world):
+    east, west, counts = world.east, world.west, {"fewer": 1, "same": 2, "more": 3}
+    for topic, count in counts.items():
+        await world.create_topic(topic, 2, segment_bytes="1MiB")
+        await east.write(topic, [b"a"])
+        await west.admin.create_topic(topic, partitions=count, settings={"max_batch_bytes": "4096"})
+    await world.back_up()
+    same = await west.admin.describe_topic("same")
+    await west.write("more", [b"gone"])
+    await west.admin.delete_records({("more", 0): 1})
+    with pytest.raises(BackupError, match="the cluster has more"):
+        await world.restore()
+    await west.admin.delete_topic("more")
+    await west.admin.create_topic("more", partitions=3)
+    await world.restore()
+    for topic in counts:
+        old, new = [await each.admin.describe_topic(topic) for each in (east, west)]
+        assert await west.values(topic) == [[b"a"], []] and new.mirror.origin_id == old.topic_id
+        assert overrides_in(new).keys() == {"segment_bytes", "retention_ms", "retention_bytes"}
+    assert (await west.admin.describe_topic("same")).topic_id == same.topic_id
+
+
+@with_a_bucket
+async def test_a_partial_backup_is_never_taken_for_a_whole_one(world):
+    vault = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    for topic in ("t", "scratch"):
+        await world.create_topic(topic, 1)
+    first = await world.back_up(exclude=["t"])
+    assert first.is_partial and "it lacks t" in (await world.restore(dry_run=True)).warnings[0]
+    whole = await world.back_up(topics=["t", "scratch"])
+    counted_ms = (await world.east.admin.describe_tier()).last_backup_ms
+    newer = await world.back_up(topics=["scratch"])
+    assert (await world.east.admin.describe_tier()).last_backup_ms == counted_ms
+    copied = await copy_backup(world.archive(), world.archive(vault))
+    assert (copied.backup.name, [each.item for each in copied.details]) == (whole.name, [newer.name])
+    chosen = [(await world.restore(topics=each, dry_run=True)).backup for each in ([], ["t"], ["scratch"])]
+    assert chosen == [whole, whole, newer]
+
+
+@with_a_bucket
+async def test_a_copy_into_the_clusters_bucket_puts_objects_back_and_keeps_the_expiry(world):
+    vault = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    (*_, backup), (lost, *_) = await three_objects(world)
+    await copy_backup(world.archive(), world.archive(vault))
+    del world.bucket.objects[lost]
+    assert (await copy_backup(world.archive(vault), world.archive())).backup == backup
+    assert lost in world.bucket.objects and (await world.archive().list_backups())[-1] == backup
+    del world.bucket.objects[next(each for each in world.bucket.objects if backup.name in each)]
+    with pytest.raises(BackupError, match="would delete the copy"):
+        await copy_backup(world.archive(vault), world.archive())
+
+
+@with_a_bucket
+async def test_a_backup_with_chained_manifests_is_copied_and_restored_also_without_them(world):
+    vault = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    with patch.object(manifests, "FEWEST_IN_BASE", 1):
+        await three_objects(world)
+    await copy_backup(world.archive(), world.archive(vault))
+    base, _ = sorted(each for each in vault.objects if each.endswith(".manifest"))
+    await world.restore(bucket=vault)
+    del vault.objects[base]
+    with pytest.raises(BackupError, match="--skip-missing"):
+        await world.restore(bucket=vault, topics=["t"], rename_to="found")
+    assert not (await world.restore(bucket=vault, topics=["t"], rename_to="found", skip_missing=True)).missing
+    assert [await world.west.values(each) for each in ("t", "found")] == [[[b"a", b"b", b"c"]]] * 2
+
+
+@with_a_bucket
+async def test_enabling_a_bucket_tiers_the_libraries_topics_and_a_restore_names_their_users(world):
+    east = world.east
+    about = b'{"sources": ["in"], "sinks": ["out"], "internal": {"app.count.state": {}}}'
+    source = b'{"definition": {"name": "shop", "connector": "postgres"}}'
+    own = ["__connect", "__connect_offsets", "app.about", "app.count.state", "app.offsets", "out", "q.dead"]
+    for topic in (*own, "in"):
+        await east.admin.create_topic(topic, partitions=1)
+    await east.admin.create_topic("__schemas", partitions=1, settings={"tier": "off"})
+    await east.admin.create_queue("q", "in")
+    async with Producer(east.client) as producer:
+        await producer.send("app.about", about, key=b"topology")
+        await producer.send("__connect", source, key=b"connector/shop")
+    with pytest.raises(BackupError, match=f"streamctl tier enable {world.bucket.url}"):
+        await world.back_up()
+    assert (await east.admin.enable_tier(world.bucket.url)).topics == own
+    await east.admin.alter_topic_settings("in", set={"tier": "on"})
+    (warning,) = (await world.back_up(exclude=["__schemas", "app.*"])).warnings
+    assert "only a part of the Streams application app" in warning
+    await world.back_up(exclude=["__schemas"])
+    for topics, expected in (
+        ([], {("application-whole", "app"), ("postgres-source-rewound", "shop")}),
+        (["in"], {("application-divided", "app"), ("source-not-rewound", "shop")}),
+    ):
+        details = (await world.restore(topics=topics, dry_run=True)).details
+        assert {
+            (it.code, it.group or it.item) for it in details if (it.group or it.item) in ("app", "shop")
+        } == expected

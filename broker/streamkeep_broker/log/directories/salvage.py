@@ -40,6 +40,8 @@ class Salvage:
     gaps: Sequence[range] = ()
     """The offsets between the first and the last record that are lost. A log has none."""
 
+    _earlier: Sequence[Path] = ()
+
     def __init__(self, disk: Disk, directory: Path) -> None:
         names = sorted(disk.list_directory(directory))
         self._disk = disk
@@ -64,6 +66,15 @@ class Salvage:
         """The number of records in transactions whose end is not in this log."""
         self._left_out: set[int] = set()
         """The base offsets of the batches that are aborted or undecided."""
+        self._survey()
+
+    def continue_from(self, start_offset: int, earlier: Sequence[Path]) -> None:
+        """Put the records that had left the disk for the bucket before the log's own.
+
+        The files `earlier` have their frames, from `start_offset` at least up to the log's first segment.
+        """
+        self.start_offset, self._earlier = start_offset, earlier
+        self.undecided, self._left_out = 0, set()
         self._survey()
 
     def committed(self) -> Iterator[RecordBatch]:
@@ -97,6 +108,9 @@ class Salvage:
 
     def _batches(self) -> Iterator[RecordBatch]:
         expected = self._segments[0][0]
+        for path in self._earlier:
+            batches = LogSegment.FromString(self._disk.read_file(path)).batches
+            yield from (each for each in batches if each.base_offset < expected)
         for base_offset, path in self._segments:
             if base_offset != expected:
                 raise ValueError(f"the segment before {path} ends at offset {expected - 1}")

@@ -14,10 +14,10 @@ from streamkeep.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.key_checks import key_offset
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
-from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
-from streamkeep.streams.runtime import offset_copies
+from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
 from streamkeep.streams.topology.about import About, about, check_compatible, successor
@@ -136,6 +136,7 @@ class Deployment:
     retention: RetentionWarnings
     chosen_topics: ChosenTopics
     max_letter_bytes: int
+    added: Mapping[str, str]
 
     async def check_members(self, clock: Clock) -> None:
         """Raise TopologyError if a member of the consumer group runs an incompatible program."""
@@ -170,10 +171,13 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     await _check_none_hidden(admin, graph.app, needed, existing)
     layout = Layout(graph, existing)
     current = about(layout)
+    current.dead_letters = options.dead_letter_topic
     if stored is not None:
         check_compatible(graph.app, stored, current)
         _check_state_exists(graph.app, stored, existing)
         current = successor(stored, current)
+    else:
+        await _check_never_ran(admin, registry, graph)
     current.keys_as_written = await _choose_key_bytes(
         client, graph, existing, as_written=current.keys_as_written
     )
@@ -184,13 +188,39 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
         ChosenTopics(admin, layout, named, retention),
         await _letter_bytes(admin, options, existing),
     )
-    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes)
+    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current.added)
     await deployment.check_members(client.clock)
     await _create_missing(admin, layout, await _written_topics(admin, layout) | others, existing)
+    current.added.update({} if stored is None else await _added_changelogs(client, graph, stored))
     if current != stored:
         await registry.record(current)
     await retention.load(admin, sorted(written))
     return deployment
+
+
+async def _check_never_ran(admin: Admin, registry: Registry, graph: Graph) -> None:
+    """Raise StateError if a stateful application has offsets although the cluster has no record of it."""
+    if not any(step.role in STATEFUL for step in graph.steps):
+        return
+    # Another process may have deployed it and committed since the first look.
+    if (
+        await state_marks.has_committed(admin, graph.app, external_topics(graph))
+        and not await registry.about()
+    ):
+        raise StateError(
+            f"application '{graph.app}' has offsets, but its topic {registry.topic} is gone or empty, as "
+            "after a restore or a failover without its state",
+            advice=f"Restore its topics {graph.app}.* together with its inputs, or start from the beginning "
+            f"with `streamctl group delete {graph.app}`.",
+        )
+
+
+async def _added_changelogs(client: Client, graph: Graph, stored: About) -> dict[str, str]:
+    added = {}
+    for name in (it.topic for it in graph.steps if it.role in STATEFUL and it.topic not in stored.internal):
+        topic = await client.metadata.topic(name, timeout_s=client.request_timeout_s)
+        added[name] = state_marks.identity(topic.origin_id)
+    return added
 
 
 async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]) -> int:
@@ -214,6 +244,8 @@ async def _create_missing(
 
 
 async def _create(admin: Admin, topics: list[NewTopic]) -> None:
+    for topic in topics:
+        topic.prefers_tier = True
     for error in (await admin.create_topics(topics)).outcomes.failed.values():
         if not isinstance(error, TopicExistsError):  # Another process may have just created the topic.
             raise error

@@ -7,6 +7,7 @@ committed offset.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -44,6 +45,8 @@ class OffsetCopies:
         self._client = client
         self._log = TopicPartition(offsets_topic(app), 0)
         self._origin_ids: dict[TopicPartition, bytes] = {}
+        self._recent: dict[bytes, bytes] | None = None
+        self._loading = asyncio.Lock()
 
     async def fill(
         self, committed: Mapping[TopicPartition, CommittedOffset | None]
@@ -58,15 +61,30 @@ class OffsetCopies:
             self._origin_ids[each] = topic.origin_id
         found = {each: at for each, at in committed.items() if at is not None}
         missing = committed.keys() - found.keys()
-        return found | await self._read(missing) if missing else found
+        return found | await self.read(missing) if missing else found
 
     def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Write:
         copies = (_Copy(self._origin_ids[each], at.offset, at.metadata) for each, at in offsets.items())
         values = list(map(msgspec.json.encode, copies))
         return Write(self._log.topic, list(map(_key, offsets)), values, partition=self._log.partition)
 
-    async def _read(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
-        rows = await load(self._client, self._log)
+    async def read(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+        """Return the copies of these offsets, for which `fill` has been called."""
+        return self._decode(await load(self._client, self._log), partitions)
+
+    async def glance(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+        """Like `read`, but the copies may be old: it waits for nothing, and reads once until `expire`."""
+        async with self._loading:
+            if self._recent is None:
+                self._recent = await load(self._client, self._log, wait=False)
+            return self._decode(self._recent, partitions)
+
+    def expire(self) -> None:
+        self._recent = None
+
+    def _decode(
+        self, rows: Mapping[bytes, bytes], partitions: Iterable[TopicPartition]
+    ) -> dict[TopicPartition, CommittedOffset]:
         try:
             copies = {
                 each: msgspec.json.decode(rows[_key(each)], type=_Copy)

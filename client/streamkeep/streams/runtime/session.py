@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from typing import NamedTuple
 
@@ -24,6 +24,7 @@ from streamkeep.streams.runtime.loading import restore
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep.streams.runtime.polling import join
 from streamkeep.streams.runtime.state_directory import StateDirectory
+from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copies, separation_error
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, TransactionAbortedError
@@ -75,7 +76,9 @@ class Session:
                 self.member.schemas.add(step.key.serializer, step.value.serializer, topic=step.topic)
         self._plain = Producer(client)
         self._transactional: Producer | None = None
-        if options.guarantee == "exactly_once" or any(step.role in STATEFUL for step in steps):
+        is_stateful = any(step.role in STATEFUL for step in steps)
+        self._marks = StateMarks(client, deployment.added) if is_stateful else None
+        if options.guarantee == "exactly_once" or is_stateful:
             # The group fences a process that has lost its tasks, so the id need not outlive the session.
             self._transactional = Producer(
                 client, transactional_id=f"{options.name}-{client.rng.randbytes(8).hex()}"
@@ -123,6 +126,7 @@ class Session:
                     backend.close()
         for spec in specs:
             if spec not in self._restoring:
+                self._copies.expire()
                 self._restoring[spec] = start_task(self._restore(spec))
         ready = {spec: task.result() for spec, task in self._restoring.items() if task.done()}
         for spec in ready:
@@ -135,6 +139,7 @@ class Session:
         committed = await self.member.committed(spec.inputs)
         offsets = await self._copies.fill(committed)
         ends = await confirmed_ends(self.client, spec.changelogs)
+        await self._check_belongs(spec, committed, offsets, ends)
         with ExitStack() as opened:
             backends = {}
             for each, end in ends.items():
@@ -157,6 +162,24 @@ class Session:
         by_topic = {each.topic: backend for each, backend in backends.items()}
         return Restored(by_topic, offsets, is_committed=all(committed.values()))
 
+    async def _check_belongs(
+        self,
+        spec: TaskSpec,
+        committed: Mapping[TopicPartition, CommittedOffset | None],
+        offsets: Mapping[TopicPartition, CommittedOffset],
+        ends: Mapping[TopicPartition, int],
+    ) -> None:
+        """Raise StateError unless the task's offsets were committed together with the state that there is."""
+        if self._marks is None:
+            return
+        why = await self._marks.begin(spec, offsets, ends)
+        own = {each: at for each, at in committed.items() if at is not None}
+        if own and differs_from_copies(own, await self._copies.glance(own)):
+            why = differs_from_copies(own, await self._copies.read(own)) or why
+        # If the offsets have moved, another process has the task, and the group fences this one.
+        if why and await self.member.committed(spec.inputs) == committed:
+            raise separation_error(self.environment.options.name, why)
+
     # --- writing ---
 
     async def write_ahead(self, writes: Iterable[Write]) -> None:
@@ -175,24 +198,29 @@ class Session:
             await self.write_ahead(commit.writes)
         while self._unacknowledged:
             await self._unacknowledged.pop()
-        copies = self._copies.as_write(commit.offsets)
         if self._transactional is None:
             await self._consumer.commit(commit.offsets)
-            await (await self._send(self._plain, copies))
+            await (await self._send(self._plain, self._copies.as_write(commit.offsets)))
             return []
         async with self._transactional.transaction(self._consumer) as transaction:
-            transaction.commit_offsets(self._consumer, commit.offsets)
             with _raising_cause_of_abort():
                 state = [await self._send(self._transactional, change.as_write()) for change in commit.state]
-                others = [await self._send(self._transactional, write) for write in (*commit.writes, copies)]
-                for sent in state + others:
+                others = [await self._send(self._transactional, write) for write in commit.writes]
+                for sent in state:
+                    await sent
+                ends = [(await sent[-1]).offset + 1 for sent in state]
+                written = {change.changelog: end for change, end in zip(commit.state, ends, strict=True)}
+                offsets = (
+                    commit.offsets if self._marks is None else self._marks.marked(commit.offsets, written)
+                )
+                transaction.commit_offsets(self._consumer, offsets)
+                others.append(await self._send(self._transactional, self._copies.as_write(offsets)))
+                for sent in others:
                     await sent
         self._consumed |= {
             each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartition_topics
         }
-        if self.environment.options.store == "memory":
-            return [0] * len(state)
-        return [(await sent[-1]).offset + 1 for sent in state]
+        return [0] * len(state) if self.environment.options.store == "memory" else ends
 
     async def _send(self, producer: Producer, write: Write) -> Deliveries:
         await self.deployment.chosen_topics.ensure(write.topic)

@@ -59,6 +59,10 @@ class About(Struct):
     JSON where that is right, because its processes can read a source's values in no other form.
     """
 
+    added: dict[str, str] = {}
+    """The identity of each changelog that began empty when its step was added or reset, by topic."""
+    dead_letters: str | None = None
+
     @property
     def fingerprint(self) -> str:
         """Return a hash of the topics and stateful steps. Processes may run together if their hashes are
@@ -136,6 +140,7 @@ def successor(stored: About, current: About) -> About:
         internal=internal,
         keys_as_written=stored.keys_as_written,
         prefers_plain_values=stored.prefers_plain_values,
+        added={topic: each for topic, each in stored.added.items() if topic in internal},
     )
 
 

@@ -1,0 +1,144 @@
+"""Checks that an application's offsets and its state belong together.
+
+One transaction commits both, but a restore or a failover of some of its topics can separate them. So each
+offset's metadata marks where the task's changelogs ended, and `<app>.offsets` has a copy of the offset, which
+speaks for the tasks beyond a repartition topic. An offset that an operator has set has no metadata, and is
+taken as it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import aclosing
+from typing import Any
+from zlib import crc32
+
+import msgspec
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.consumer.consumer import Consumer
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.task import TaskSpec
+from streamkeep.streams.errors import StateError
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import UnknownGroupError
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
+
+Offsets = Mapping[TopicPartition, CommittedOffset]
+_UNKNOWN = -1
+
+
+class _Metadata(msgspec.Struct):
+    state: dict[str, tuple[str, int]] | None = None
+    """The identity and the end of each changelog, by a hash of its name. Earlier releases write none."""
+
+
+def identity(origin_id: bytes) -> str:
+    """Return what tells a topic, its mirrors and its restores from another topic of that name."""
+    return f"{crc32(origin_id):08x}"
+
+
+class StateMarks:
+    """Marks the offsets of one session's commits. `added` is as in `About`."""
+
+    def __init__(self, client: Client, added: Mapping[str, str]) -> None:
+        self._client = client
+        self._added = added
+        self._changelogs: dict[TopicPartition, Collection[TopicPartition]] = {}
+        self._marks: dict[TopicPartition, tuple[str, int]] = {}
+
+    async def begin(self, spec: TaskSpec, offsets: Offsets, ends: Mapping[TopicPartition, int]) -> str:
+        """Start a task whose changelogs have these ends. Returns why its offsets do not fit them, or ""."""
+        self._changelogs |= dict.fromkeys(spec.inputs, spec.changelogs)
+        marked = [it.state for at in offsets.values() if (it := _metadata(at)) and it.state]
+        problems: list[str] = []
+        for each, end in ends.items():
+            topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)
+            self._marks[each] = identity(topic.origin_id), end
+            marks = sorted({it[_key(each)] for it in marked if _key(each) in it})
+            problems += [await self._misfit(each, mark, topic.mirror) for mark in marks]
+        return next(filter(None, problems), "")
+
+    async def _misfit(self, changelog: TopicPartition, mark: tuple[str, int], mirror: MirrorRecord) -> str:
+        (marked_id, marked_end), (own_id, end) = mark, self._marks[changelog]
+        if marked_id != own_id:
+            is_reset = self._added.get(changelog.topic) == own_id
+            return "" if is_reset else f"{changelog.topic} is not the topic that had their state"
+        if marked_end > end or marked_end in _skipped(mirror, changelog.partition):
+            return f"{changelog} is older than they are, and lacks records below offset {marked_end}"
+        if marked_end < end and await _has_records(self._client, changelog, range(marked_end, end)):
+            return f"{changelog} is newer than they are, with records from offset {marked_end} on"
+        return ""
+
+    def marked(self, offsets: Offsets, written: Mapping[TopicPartition, int]) -> Offsets:
+        """Return the offsets to commit with state changes that end at `written`, where 0 is unknown."""
+        self._marks |= {each: (self._marks[each][0], end or _UNKNOWN) for each, end in written.items()}
+        result = {}
+        for each, at in offsets.items():
+            marks = ((it, self._marks[it]) for it in self._changelogs[each])
+            state = {_key(it): mark for it, mark in marks if mark[1] != _UNKNOWN}
+            fields: dict[str, Any] = msgspec.json.decode(at.metadata) | {"state": state}
+            result[each] = at._replace(metadata=msgspec.json.encode(fields).decode())
+        return result
+
+
+def differs_from_copies(committed: Offsets, copies: Offsets) -> str:
+    """Return which of the group's offsets is not the one that the application last committed, or ""."""
+    for each, at in committed.items():
+        metadata, copy = _metadata(at), copies.get(each)
+        if metadata is None or copy is None or copy.offset == at.offset:
+            continue
+        if metadata.state is not None or at.offset < copy.offset:  # the first release wrote no copies
+            return f"its group is at offset {at.offset} of {each}, but its last commit was at {copy.offset}"
+    return ""
+
+
+def separation_error(app: str, why: str) -> StateError:
+    return StateError(
+        f"the offsets of application '{app}' do not belong to its state, as after a restore or a failover of "
+        f"only some of its topics: {why}",
+        advice="Going on would repeat or lose results. If only the group was set back, `streamctl group "
+        f"delete {app}` continues where the state is. Otherwise restore all its topics from one backup, "
+        f"start over with `streamctl streams reset {app}`, or accept the difference by setting the offsets "
+        "with `streamctl group reset`.",
+    )
+
+
+async def has_committed(admin: Admin, app: str, topics: Iterable[str]) -> bool:
+    """Return whether the group has offsets in these topics that the application itself has committed."""
+    try:
+        offsets = (await admin.list_group_offsets([app])).values_or_raise()[app]
+    except UnknownGroupError:
+        return False
+    wanted = set(topics)
+    return any(each.topic in wanted and _metadata(at) is not None for each, at in offsets.items())
+
+
+def _metadata(at: CommittedOffset) -> _Metadata | None:
+    try:
+        return msgspec.json.decode(at.metadata, type=_Metadata)
+    except msgspec.DecodeError:
+        return None
+
+
+def _key(changelog: TopicPartition) -> str:
+    return f"{crc32(changelog.topic.encode()):08x}"  # names may be long, and the metadata has only 4 KiB
+
+
+def _skipped(mirror: MirrorRecord, partition: int) -> range:
+    """Return the ends that only a log can have had which the latest restore or failover has replaced."""
+    kept = [each.offset for each in mirror.branches if each.partition == partition]
+    resumed = [each.offset for each in mirror.promotions if each.partition == partition]
+    return range(kept[0] + 1, resumed[0]) if kept and resumed else range(0)
+
+
+async def _has_records(client: Client, partition: TopicPartition, offsets: range) -> bool:
+    async with Consumer(client) as consumer:
+        first = (await consumer.beginning_offsets([partition]))[partition]
+        await consumer.assign({partition: max(offsets.start, first)})
+        async with aclosing(consumer.batches(until={partition: offsets.stop})) as batches:
+            async for batch in batches:
+                if len(batch):
+                    return True
+    return False
