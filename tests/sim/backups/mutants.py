@@ -4,7 +4,7 @@ from contextlib import contextmanager
 from unittest.mock import AsyncMock, patch
 
 from streamkeep.backup import plans, restoring, tiers
-from streamkeep.mirror.appending import Appender
+from streamkeep.mirror.logs.appending import Appender
 from streamkeep.mirror.operations import failback
 from streamkeep_broker.tier import planning, uploader
 from streamkeep_coordinator.metadata import mirrors
