@@ -10,6 +10,7 @@ from streamkeep_common.access.control import AccessControl
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock, Disk, Network, Service, Worker, Workers
+from streamkeep_common.seams.claimed_disk import ClaimedDisk
 from streamkeep_common.seams.running_time import RunningClock
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics, event_loop_lag
@@ -75,14 +76,14 @@ class Coordinator:
         self._clock = clock
         self._running_clock = RunningClock(clock, event_loop_lag(metrics).observe)
         self._rng = rng
-        self._disk = disk
+        self._disk = ClaimedDisk(disk)
         self._network = network
         self._workers = workers
         self._registry = metrics
         self._metrics = CoordinatorMetrics(metrics)
         self._report_failure = on_failure
         self._lost: LostEntriesError | None = None
-        self._directory = DataDirectory(disk, settings.data_dir, rng)
+        self._directory = DataDirectory(self._disk, settings.data_dir, rng)
         self._started: list[Worker] = []
         self._storage: Storage | None = None
         self._images: Images | None = None

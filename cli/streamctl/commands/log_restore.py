@@ -114,6 +114,8 @@ def _show(invocation: Invocation, log: Salvage, copy: _Copy) -> None:
             f"Left out, because their transaction has no end here: {counted(log.undecided, 'record')}. "
             "`streamctl log dump --records` shows them."
         )
+    if copy.journal:
+        note("Records in the damaged parts of the journal cannot be restored.")
     if log.gaps:
         lost = ", ".join(f"{gap.start} to {gap[-1]}" for gap in log.gaps)
         note(f"The journal does not have offsets {lost}, so transactions around them may be incomplete.")

@@ -5,12 +5,12 @@ from functools import partial
 from unittest.mock import patch
 
 from streamkeep_broker.log.directories import journal_setup, log_opener
-from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal import format as journal_format
 from streamkeep_broker.log.journal import replay, ring
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_common.seams.claimed_disk import ClaimedDisk
 from tests.sim.journal import accidents, crashes, damage
 from tests.sim.mutant import Mutant, StumbledError
 from tests.sim.simulation import run_simulation

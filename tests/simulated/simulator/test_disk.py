@@ -155,6 +155,31 @@ def test_bytes_of_a_failed_sync_stay_lost_even_if_the_next_sync_succeeds() -> No
     assert disk.read_file(ROOT / "log") == b"\0\0\0\0kept"
 
 
+def test_bytes_of_a_failed_sync_can_be_read_until_their_pages_are_dropped() -> None:
+    disk = make_disk()
+    file = disk.open(ROOT / "log", create=True)
+    file.append([b"lost"])
+    disk.fail("sync")
+    with pytest.raises(OSError):
+        file.sync()
+    file.append([b"dirty"])
+    assert file.read(0, 9) == b"lostdirty"
+    file.drop_cached(0, 9)
+    assert file.read(0, 9) == b"\0\0\0\0dirty"
+
+
+def test_a_mount_hides_a_directory_whose_open_files_stay_usable() -> None:
+    disk = make_disk()
+    disk.write_file(ROOT / "on-volume", b"")
+    volume = disk.unmount(ROOT)
+    file = disk.open(ROOT / "below", create=True)
+    disk.mount(ROOT, volume)
+    file.append([b"x"])
+    assert disk.list_directory(ROOT) == ["on-volume"]
+    disk.unmount(ROOT)
+    assert disk.read_file(ROOT / "below") == b"x"
+
+
 def test_a_failure_is_met_only_under_its_path() -> None:
     disk = make_disk()
     disk.make_directories(ROOT / "other")

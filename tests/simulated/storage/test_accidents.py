@@ -2,15 +2,16 @@
 
 import asyncio
 from functools import partial
+from pathlib import Path
 
 import pytest
 
-from streamkeep import Admin, Producer
+from streamkeep import Admin, Producer, StreamkeepError
 from tests.sim.journal import accidents
 from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write
 from tests.sim.journal.damage import JOURNAL, RECORDS
 from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.sim.whole_cluster import DATA, WholeCluster
 from tests.support.broker.host import DISK1, MIB, TOPIC_ID, acknowledge, append, until_flushed
 from tests.unit.broker.simulated import simulated
 
@@ -72,6 +73,20 @@ async def test_a_broker_starts_on_a_disk_that_is_too_full_to_empty_its_journal(s
     host.disk.copies_on_write = True
     host.disk.set_capacity(host.disk.used(DISK1), mount=DISK1)
     expect(await host.start(), RECORDS)
+
+
+@simulated
+async def test_a_coordinator_writes_nothing_to_a_volume_that_is_mounted_over_its_directory(sim):
+    cluster = WholeCluster(sim, coordinators=1, brokers=0, coordinator_settings={"snapshot_entries": "10"})
+    await cluster.start()
+    disk, path = cluster.coordinators[1].disk, Path(DATA)
+    accidents.mount_a_snapshot(disk, path)
+    before = accidents.contents(disk, path)
+    async with cluster.client() as client, Admin(client) as admin:
+        with pytest.raises(StreamkeepError):
+            for number in range(100):
+                await admin.alter_topic_defaults(set={"retention_ms": f"{number + 1}d"})
+    assert accidents.contents(disk, path) == before
 
 
 def test_a_leader_that_finds_lost_writes_without_a_reboot_does_not_make_its_followers_lose_them():

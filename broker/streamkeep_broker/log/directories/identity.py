@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
+from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.errors import ClusterMismatchError, StreamkeepError
 from streamkeep_common.limits import ID_BYTES, SHARD_DIRECTORIES
@@ -134,6 +135,19 @@ def note_journal(disk: Disk, path: Path, identity: Identity, *, exists: bool) ->
 def mark_clean(disk: Disk, path: Path) -> None:
     """Write the clean-shutdown marker, which lets the next start skip log recovery. Raises OSError."""
     disk.write_file(path / CLEAN_NAME, seal([CLEAN_NAME]))
+
+
+def has_identity(disk: Disk, path: Path, directory_id: bytes) -> bool:
+    """Return whether a locked directory's identity file still has this id. Raises OSError."""
+    try:
+        found = read_identity(disk, path)
+    except DirectoryRefusedError:
+        return False
+    except OSError as error:
+        if error.errno not in OUT_OF_DESCRIPTORS:
+            raise
+        return True  # the lock is in place, and renaming or removing files must go on
+    return found is not None and found.directory_id == directory_id
 
 
 def read_boot_id(disk: Disk) -> str:

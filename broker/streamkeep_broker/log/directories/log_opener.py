@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.directories.identity import has_identity
 from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.directories.open_logs import OpenLogs
@@ -22,6 +22,7 @@ from streamkeep_broker.log.recovery.cached_pages import drop_unsealed_pages
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_common.seams import Clock, Workers
+from streamkeep_common.seams.claimed_disk import ClaimedDisk
 from streamkeep_common.settings import TopicSettings
 
 UNKNOWN_SETTINGS = TopicSettings.of({"retention_ms": "-1", "retention_bytes": "-1"})
@@ -67,7 +68,6 @@ class LogOpener:
 
     def take(self, held: ClaimedDirectory) -> OpenDirectory:
         """Start using a log directory that this broker has locked, without opening its logs yet."""
-        self._disk.guard(held.directory.path, held.claim)
         # Directories on the same file system share one `Volume`.
         volume = self._volumes.get(held.file_system.id)
         if volume is None:
@@ -83,6 +83,8 @@ class LogOpener:
         else:
             held.file_system.close()
         held.directory.id = held.claim.identity.directory_id
+        path = held.directory.path
+        self._disk.require(path, partial(has_identity, self._disk, path, held.directory.id))
         volume.directories.append(held.directory)
         removals = Removals(volume, clock=self._clock, delay_ms=self._delete_delay_ms)
         return OpenDirectory(

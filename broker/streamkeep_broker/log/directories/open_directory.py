@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
-from streamkeep_broker.log.directories.claimed_disk import ClaimedDisk
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.flusher import wake
 from streamkeep_broker.log.directories.identity import (
@@ -37,6 +36,7 @@ from streamkeep_broker.log.segment.segment_files import read_largest
 from streamkeep_broker.log.segment.segments import RemovedSegment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
 from streamkeep_common.seams import Disk
+from streamkeep_common.seams.claimed_disk import ClaimedDisk
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 

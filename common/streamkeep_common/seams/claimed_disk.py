@@ -1,58 +1,60 @@
-"""Refuses to change anything at the path of a log directory that is no longer the one that was locked.
+"""Refuses to change anything at the path of a directory that is no longer the one that was locked.
 
-A mount, a move or a restore can put another directory at the same path. A checkpoint or a clean-shutdown
-marker written there would make the next start discard that directory's records.
+A mount, a move or a restore can put another directory at the same path. A server's files, written there,
+would make the next start discard what that directory holds.
 """
 
 from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
-from streamkeep_broker.log.directories.identity import Claim, DirectoryRefusedError, read_identity
-from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
-from streamkeep_common.seams import Disk, DiskFile, DiskLock, FileSystem, InPlaceFile
+from streamkeep_common.seams.disk import Disk, DiskFile, DiskLock, FileSystem, InPlaceFile
+
+
+class _Claim(NamedTuple):
+    lock: DiskLock
+    has_identity: Callable[[], bool] = lambda: True
 
 
 class ClaimedDisk:
-    """Implements `seams.Disk`. Calls that can write inside a claimed directory first `check` it.
+    """Implements `seams.Disk`. Locking a file claims its directory, and each write inside calls `check`.
 
     Files that are already open stay in the directory that was locked. Usable on any thread.
     """
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self._claims: dict[str, Claim] = {}
+        self._claims: dict[str, _Claim] = {}
         """By their paths with a final slash, the deepest first."""
 
-    def guard(self, directory: Path, claim: Claim) -> None:
-        """Check all later writes inside `directory` against the claim."""
-        claims = self._claims | {f"{directory}{os.sep}": claim}
+    def lock(self, path: Path) -> DiskLock:
+        lock = self._disk.lock(path)
+        claims = self._claims | {f"{path.parent}{os.sep}": _Claim(lock)}
         self._claims = dict(sorted(claims.items(), key=lambda item: -len(item[0])))
+        return lock
+
+    def require(self, directory: Path, has_identity: Callable[[], bool]) -> None:
+        """Also ask `has_identity` before a claimed directory's own entries are changed.
+
+        The lock tells a directory from its copy, and is cheap enough for every file below it. It does not
+        show that another directory's files were copied over these.
+        """
+        root = f"{directory}{os.sep}"
+        self._claims[root] = self._claims[root]._replace(has_identity=has_identity)
 
     def check(self, path: Path) -> None:
         """Raise OSError if `path` is or lies in a claimed directory that has been replaced. Blocking."""
-        # The lock tells a directory from its copy, and is cheap enough for every file of a log. Only the
-        # identity file shows that another directory's files were copied over these.
         text = f"{path}{os.sep}"
         for root, claim in self._claims.items():
             if text.startswith(root):
-                is_inside_log = text.count(os.sep, len(root)) > 1
-                if claim.lock.is_at_its_path() and (is_inside_log or self._has_identity(Path(root), claim)):
+                is_in_subdirectory = text.count(os.sep, len(root)) > 1
+                if claim.lock.is_at_its_path() and (is_in_subdirectory or claim.has_identity()):
                     return
                 raise OSError(errno.ESTALE, "the directory was moved, emptied, unmounted or mounted over")
-
-    def _has_identity(self, directory: Path, claim: Claim) -> bool:
-        try:
-            found = read_identity(self._disk, directory)
-        except DirectoryRefusedError:
-            return False
-        except OSError as error:
-            if error.errno not in OUT_OF_DESCRIPTORS:
-                raise
-            return True  # the lock is in place, and renaming or removing files must go on
-        return found is not None and found.directory_id == claim.identity.directory_id
 
     def open(self, path: Path, *, create: bool = False) -> DiskFile:
         self.check(path)
@@ -100,9 +102,6 @@ class ClaimedDisk:
 
     def list_directory(self, path: Path) -> list[str]:
         return self._disk.list_directory(path)
-
-    def lock(self, path: Path) -> DiskLock:
-        return self._disk.lock(path)
 
     def file_system(self, path: Path) -> FileSystem:
         return self._disk.file_system(path)
