@@ -4,7 +4,8 @@ import asyncio
 from functools import partial
 from unittest.mock import patch
 
-from streamkeep_broker.log.directories import journal_setup, log_opener
+from streamkeep_broker.log.directories import log_opener
+from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal import format as journal_format
@@ -50,12 +51,12 @@ def check_only_before_writes():
 
 
 def trust_the_marker():
-    rightly = journal_setup.replay_journal
+    rightly = JournalSetup.replay
 
-    def replay_journal(disk, directory, logs, *, clean):
-        return rightly(disk, directory, {} if clean else logs, clean=clean)
+    async def skip_if_clean(setup, log_dir):
+        return {} if log_dir.claim.was_stopped_cleanly else await rightly(setup, log_dir)
 
-    return patch.object(journal_setup, "replay_journal", replay_journal)
+    return patch.object(JournalSetup, "replay", skip_if_clean)
 
 
 def trust_the_page_cache():

@@ -23,7 +23,7 @@ from streamkeep_broker.log.journal.format import (
     Header,
 )
 from streamkeep_broker.log.journal.replay import replay_journal
-from streamkeep_common.seams import Disk
+from streamkeep_common.seams import Clock, Disk
 
 _logger = logging.getLogger(__name__)
 
@@ -31,11 +31,12 @@ _logger = logging.getLogger(__name__)
 class JournalSetup:
     """Gives each log directory of a broker a journal of `size_bytes`, or none if that is 0."""
 
-    def __init__(self, *, disk: Disk, rng: random.Random, size_bytes: int) -> None:
+    def __init__(self, *, disk: Disk, clock: Clock, rng: random.Random, size_bytes: int) -> None:
         self.counts = JournalCounts()
         self.may_create = False
         """Whether the cluster's feature level allows journals. One that exists is used regardless."""
         self._disk = disk
+        self._clock = clock
         self._rng = rng
         self._size_bytes = size_bytes
         self._warned: set[Path] = set()
@@ -103,6 +104,7 @@ class JournalSetup:
             await volume.journal_worker.run(partial(JournalFile, self._disk, log_dir.path, header)),
             header,
             worker=volume.journal_worker,
+            clock=self._clock,
             flusher=volume.flusher,
             timer=volume.new_timer(),
             counts=self.counts,

@@ -23,7 +23,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.limits import MIB
-from streamkeep_common.seams import Worker
+from streamkeep_common.seams import Clock, Worker
 from streamkeep_common.tasks import cancel_and_wait
 
 MAX_ENTRY_BYTES = MIB
@@ -59,6 +59,7 @@ class Journal:
         header: Header,
         *,
         worker: Worker,
+        clock: Clock,
         flusher: Flusher,
         timer: FlushTimer,
         counts: JournalCounts,
@@ -71,6 +72,7 @@ class Journal:
         """The latest header that was written or is being written."""
         self._ring = Ring(header.blocks, header.head, header.head)
         self._worker = worker
+        self._clock = clock
         self._flusher = flusher
         self._timer = timer
         self._counts = counts
@@ -212,7 +214,7 @@ class Journal:
             except OSError as error:
                 if error.errno not in (*OUT_OF_SPACE, *OUT_OF_DESCRIPTORS):
                     raise
-            await asyncio.sleep(RETIRE_RETRY_S)
+            await self._clock.sleep(RETIRE_RETRY_S)
         self._live, self._ring.head = {}, self._ring.tail
         self._hand_over()
         self._on_retired()
