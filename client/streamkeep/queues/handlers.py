@@ -255,7 +255,7 @@ class HandlerPool:
             self._member.handler_ended(job)
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
-        slot.job, context = job, slot.context.copy()
+        slot.job, state, context = job, state_of(job), slot.context.copy()
         try:
             try:
                 if not self._is_direct:
@@ -282,7 +282,7 @@ class HandlerPool:
             raise
         else:
             self._unusable_count = 0
-            self._member.succeed(job)
+            self._member.apply(job, "released" if state.is_interrupted else state.verdict or "acknowledged")
 
     async def _call(self, slot: _Slot, job: AnyJob) -> None:
         if self._interceptors:

@@ -339,19 +339,6 @@ class QueueMember:
         elif state_of(job).status == "leased":
             self._finish(job, verdict)
 
-    def succeed(self, job: AnyJob) -> None:
-        """Apply the outcome of a handler that has returned. Most jobs end here, so it makes few calls."""
-        state = state_of(job)
-        if state.is_interrupted or state.verdict is not None or self.gathers_outcomes:
-            self.apply(job, "released" if state.is_interrupted else state.verdict or "acknowledged")
-        elif state.status == "leased":
-            state.move("acknowledged")
-            del self._held[job]
-            self._outcomes["acknowledged"] += 1
-            self._demand.finished += 1
-            self._settlements.add("acknowledged", state.lease.partition, job.offset, 0)
-            self._session.wake()
-
     def release(self, job: AnyJob) -> None:
         if state_of(job).status == "leased":
             self._finish(job, "released")
