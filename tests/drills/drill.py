@@ -137,12 +137,19 @@ class Drill:
         self.trade()
         operator.catch_up()
         self.require([*self._differences_in_records(), *self._differences_in_results()])
-        self._configure(shop.configuration(), with_retention=True)
+        self._apply_retention()
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
         operator.protect()
         self.require(oracle.records(self.ledger, shop.records(shop.standby), now_ms(), is_mirror=True))
         self.log("=== checked")
+
+    def _apply_retention(self):
+        """The command that a restore has printed must bring back the settings that it suspended."""
+        suspended = [each for each in self.operator.told if "apply-retention" in each]
+        if self.operator.follow("\n".join(suspended)):
+            self.require(oracle.facts(self.ledger, self.shop.configuration(), (), CONFIGURATION))
+        self._configure(self.shop.configuration(), with_retention=True)
 
     def _differences_in_records(self):
         found = self.shop.records(self.shop.live)

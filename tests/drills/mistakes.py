@@ -20,11 +20,7 @@ def recreate_a_topic(drill):
         fact[2]: value for fact, value in drill.ledger.facts.items() if fact[:2] == ("setting", "visits")
     }
     with drill.shop.live.connect() as admin:
-        admin.create_topic(
-            "visits",
-            partitions=drill.ledger.facts["partitions", "visits"],
-            settings={name: settings[name] for name in (*TOPICS["visits"], "segment_ms")},
-        )
+        admin.create_topic("visits", partitions=drill.ledger.facts["partitions", "visits"], settings=settings)
 
 
 def add_a_partition(drill, topic="orders"):

@@ -34,12 +34,13 @@ class Answer:
 
     @property
     def statements(self):
-        """Each warning, problem, notice and message, with its subject."""
-        found = self.err.splitlines()
+        """Each message, warning and problem, with its subject. A notice excuses nothing."""
+        found = [each for each in self.err.splitlines() if not each.startswith("notice:")]
         if isinstance(self.json, dict):
-            for field in ("warnings", "errors", "problems", "notices", "details"):
-                for each in self.json.get(field) or ():
-                    found.append(each if isinstance(each, str) else " ".join(map(str, each.values())))
+            found += [each for field in ("warnings", "errors") for each in self.json.get(field, ())]
+            problems = self.json.get("problems", [])
+            for each in problems + [each for each in self.details if each["severity"] != "notice"]:
+                found.append(each if isinstance(each, str) else " ".join(str(v) for v in each.values() if v))
         return found
 
     @property
