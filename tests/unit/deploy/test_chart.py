@@ -265,7 +265,7 @@ def test_alerts_and_the_dashboard_see_only_their_own_release():
     panels = [target for panel in json.loads(text)["panels"] for target in panel.get("targets", ())]
     assert "$namespace" not in text
     for each in (*alerts.values(), *panels):
-        selectors = re.findall(r"\b(?:streamkeep_\w+|up)\b(\{[^}]*\})?", each["expr"])
+        selectors = re.findall(r"\b(?:streamkeep_\w+|process_\w+|up)\b(\{[^}]*\})?", each["expr"])
         assert selectors and all(f'job="web/{NAME}"' in it for it in selectors), each["expr"]
 
 

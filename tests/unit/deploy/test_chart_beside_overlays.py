@@ -1,16 +1,17 @@
 """The chart's pods are the overlays' pods, except for the differences that `comparable` lists."""
 
 import copy
+import difflib
 import json
 import re
 
 import pytest
+import yaml
 
 from tests.unit.deploy.chart import NAME, SWITCHES, pod_of, release
 from tests.unit.deploy.manifests import OVERLAYS, of_kind, rendered
 
 ONLY_FOR_NAMES = re.compile(r"POD_NAMESPACE|POD_NAME|POD_IP|POD_INDEX|NODE_IP|ZONE_LABEL|LINK_CHECKSUM")
-CLIENT_OF_MIRROR = re.compile(r"STREAMKEEP_.*")
 VALUES = {
     "dev": {**SWITCHES["dev"], "registry": {"enabled": False}},
     "dev-registry": SWITCHES["dev"],
@@ -35,7 +36,7 @@ def environment(container, resources):
         for name, value in found.items()
         if not ONLY_FOR_NAMES.fullmatch(name)
         # The chart also sets up streamctl in a link's pods.
-        and not (container["name"] == "mirror" and CLIENT_OF_MIRROR.fullmatch(name))
+        and not (container["name"] == "mirror" and name.startswith("STREAMKEEP_"))
     }
 
 
@@ -58,7 +59,8 @@ def comparable(workload, resources, *, is_spread):
         spec.pop("topologySpreadConstraints", None)
     annotations = pod["metadata"].get("annotations", {})
     spec["scraped"] = {key: text for key, text in annotations.items() if key.startswith("prometheus.io/")}
-    spec["claims"] = workload["spec"].get("volumeClaimTemplates")
+    claims = workload["spec"].get("volumeClaimTemplates", ())
+    spec["claims"] = {each["metadata"]["name"]: each["spec"] for each in claims}
     text = json.dumps(spec).replace(f"{NAME}-", "").replace(NAME, "streamkeep")
     return json.loads(text, object_hook=without_release_labels)
 
@@ -82,4 +84,5 @@ def test_an_overlay_and_the_chart_define_the_same_pods(overlay):
         }
         for resources in (rendered(overlay), release(values))
     )
-    assert ours == theirs
+    lines = (yaml.safe_dump(each).splitlines() for each in (theirs, ours))
+    assert ours == theirs, "\n".join(difflib.unified_diff(*lines, "overlay", "chart"))

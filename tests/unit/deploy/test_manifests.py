@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import tomllib
 from collections.abc import Iterable
 
@@ -12,6 +13,7 @@ import yaml
 
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS
 from streamkeep_common.settings.table import environment_prefix
+from tests.support.documents import blocks
 from tests.unit.deploy.manifests import (
     COMPOSE,
     K8S,
@@ -235,6 +237,28 @@ def test_no_name_of_the_example_namespace_is_left_in_what_moves_with_it() -> Non
     for resource in rendered("dev"):
         assert "namespace" not in resource["metadata"]
         assert "streamkeep.svc" not in json.dumps(resource)
+
+
+def own_overlay(folder, kustomization):
+    shutil.copytree(K8S, folder / "k8s")
+    (mine := folder / "k8s" / "overlays" / "mine").mkdir()
+    (mine / "kustomization.yaml").write_text(kustomization)
+    return rendered(mine)
+
+
+def test_the_guides_overlay_for_another_namespace_has_a_role_binding_of_its_own(tmp_path):
+    (example,) = [
+        block.text for block in blocks("deploy/k8s/README.md") if "namespace: staging" in block.text
+    ]
+    (binding,) = of_kind(own_overlay(tmp_path, example), "ClusterRoleBinding")
+    (first,) = of_kind(rendered("production"), "ClusterRoleBinding")
+    assert binding["metadata"]["name"] != first["metadata"]["name"]
+    assert binding["subjects"] == [{**first["subjects"][0], "namespace": "staging"}]
+
+
+def test_on_openshift_the_backup_job_has_no_fixed_group_either(tmp_path):
+    resources = own_overlay(tmp_path, "resources: [../backup]\ncomponents: [../../components/openshift]")
+    assert of_kind(resources, "CronJob") and '"fsGroup"' not in json.dumps(resources)
 
 
 def test_the_compose_file_publishes_what_servers_open_for_the_machine() -> None:
