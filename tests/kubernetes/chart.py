@@ -163,6 +163,7 @@ def _grow_quorum(release):
 def _upgrade(shop):
     before = shop.pods()
     shop.check_refused("allowNewCa", security={"enabled": False}, users=[], acls=[])
+    shop.check_refused("with an empty one", fullnameOverride="other")
     with shop.client.step("helm upgrade, which restarts everything", ORDERLY_S):
         shop.apply(pods={"annotations": {"trial": "upgraded"}})
     assert not set(before.values()) & set(shop.pods().values())

@@ -123,6 +123,10 @@ class MemoryNamespace:
         self.calls.add(("get", kind, name))
         return copy.deepcopy(self.objects.get((kind, name)))
 
+    def find(self, kind, labels):
+        found = [each for key, each in self.objects.items() if key[0] == kind]
+        return [each for each in found if labels.items() <= each["metadata"]["labels"].items()]
+
     def save(self, kind, resource):
         key = (kind, resource["metadata"]["name"])
         is_update = "resourceVersion" in resource["metadata"]

@@ -99,6 +99,13 @@ def test_an_upgrade_cannot_change_the_source_of_certificates_by_accident(before,
             guards.check_trust(plan_of(SWITCHES[after]), installed)
 
 
+def test_an_upgrade_cannot_replace_the_cluster_with_one_of_another_name():
+    named_by_user = {"fullnameOverride": "events"}
+    guards.check_prefix(plan_of({}), MemoryNamespace(release({}) + release(named_by_user, "depot")))
+    with pytest.raises(JobError, match="fullnameOverride=events"):
+        guards.check_prefix(plan_of({}), MemoryNamespace(release(named_by_user)))
+
+
 def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
     namespace, ca = MemoryNamespace(), certificates.new_ca("theirs", NOW)
     three, four = (plan_of(SWITCHES["existing"] | {"brokers": {"count": count}}) for count in (3, 4))
@@ -109,11 +116,11 @@ def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
         }
 
     provide(next(each.required for each in three.certificates if each.role == "broker"))
-    guards.check_names(three, namespace)
+    guards.check_host_names(three, namespace)
     with pytest.raises(JobError, match=f"add {NAME}-broker-4.web.svc to it"):
-        guards.check_names(four, namespace)
+        guards.check_host_names(four, namespace)
     provide(["streamkeep", "*.web.svc"])
-    guards.check_names(four, namespace)
+    guards.check_host_names(four, namespace)
 
 
 async def test_an_upgrade_that_removes_no_server_does_not_need_the_cluster():

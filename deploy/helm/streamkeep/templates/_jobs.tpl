@@ -51,6 +51,7 @@ acls:
 {{- toPrettyJson (dict
   "name" $name
   "namespace" .Release.Namespace
+  "labels" (include "streamkeep.releaseSelector" . | fromYaml)
   "coordinators" .Values.coordinators.count
   "brokers" .Values.brokers.count
   "trust" (include "streamkeep.trust" .)
@@ -94,7 +95,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ $metadata }}
 rules:
-- {apiGroups: [""], resources: [services], verbs: [get]}
+- {apiGroups: [""], resources: [services], verbs: [get, list]}
 {{- with $secrets }}
 - {apiGroups: [""], resources: [secrets], verbs: [get{{ if $isIssuer }}, update{{ end }}], resourceNames: {{ toJson . }}}
 {{- end }}

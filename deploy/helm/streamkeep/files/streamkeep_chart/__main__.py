@@ -25,8 +25,9 @@ def run(job: str, plan: Plan) -> None:
     if job == "renew":
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=False)
         return
+    guards.check_prefix(plan, namespace)
     guards.check_trust(plan, namespace)
-    guards.check_names(plan, namespace)
+    guards.check_host_names(plan, namespace)
     asyncio.run(guards.check_removals(plan, namespace, os.environ))
     if plan.trust == "chart":
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=plan.allow_new_ca)

@@ -13,6 +13,17 @@ from streamkeep_chart.plan import JobError, Plan
 TRUST = "streamkeep/trust"
 
 
+def check_prefix(plan: Plan, namespace: Namespace) -> None:
+    """The release keeps its names. Under others it would be a new cluster, with new volumes and a new CA."""
+    for service in namespace.find("services", plan.labels):
+        name = service["metadata"]["name"]
+        if TRUST in service["metadata"].get("annotations", {}) and name != plan.name:
+            raise JobError(
+                f"these values would replace the cluster {name} with an empty one named {plan.name}. "
+                f"Set fullnameOverride={name}"
+            )
+
+
 def check_trust(plan: Plan, namespace: Namespace) -> None:
     """The CA stays the same. It would not after an upgrade that leaves out the values file, for example."""
     service = namespace.get("services", plan.name)
@@ -24,7 +35,7 @@ def check_trust(plan: Plan, namespace: Namespace) -> None:
         )
 
 
-def check_names(plan: Plan, namespace: Namespace) -> None:
+def check_host_names(plan: Plan, namespace: Namespace) -> None:
     """The user's own certificates name every server. A secret that is missing may come with the release."""
     wanted = [(each.secret, each.required) for each in plan.certificates if plan.trust == "existing"]
     if plan.outside_secret:

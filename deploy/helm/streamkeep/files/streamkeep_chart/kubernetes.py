@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Protocol
+from urllib.parse import urlencode
 
 from streamkeep_chart.plan import JobError
 
@@ -26,6 +27,9 @@ class Namespace(Protocol):
     def get(self, kind: str, name: str) -> Resource | None:
         """Return the object, or None if it does not exist."""
 
+    def find(self, kind: str, labels: Mapping[str, str]) -> list[Resource]:
+        """Return the objects that have these labels."""
+
     def save(self, kind: str, resource: Resource) -> None:
         """Create the object, or update one that `get` returned. Fails if somebody else has done so first."""
 
@@ -39,6 +43,10 @@ class ApiServer:
 
     def get(self, kind: str, name: str) -> Resource | None:
         return self._request("GET", f"{kind}/{name}", None)
+
+    def find(self, kind: str, labels: Mapping[str, str]) -> list[Resource]:
+        query = urlencode({"labelSelector": ",".join(map("=".join, labels.items()))})
+        return list((self._request("GET", f"{kind}?{query}", None) or {})["items"])
 
     def save(self, kind: str, resource: Resource) -> None:
         if "resourceVersion" in resource["metadata"]:

@@ -31,10 +31,14 @@ class User:
 
 @dataclass(frozen=True)
 class Plan:
-    """`trust` says where the CA comes from. `acls` and `quotas` have the form of the values."""
+    """`labels` select the release's objects, and `trust` says where its CA comes from.
+
+    `acls` and `quotas` have the form of the values.
+    """
 
     name: str
     namespace: str
+    labels: dict[str, str]
     coordinators: int
     brokers: int
     trust: str
