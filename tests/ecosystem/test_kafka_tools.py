@@ -48,6 +48,14 @@ def test_topics_and_their_configs_are_managed(dev, kafka):
     assert "managed" not in streamctl(dev, "topic list")
 
 
+def test_a_default_of_all_brokers_is_the_clusters_default(dev, kafka):
+    everywhere = "--entity-type brokers --entity-default"
+    kafka("configs", f"{everywhere} --alter --add-config log.retention.ms=2592000000")
+    assert "log.retention.ms=2592000000" in kafka("configs", f"{everywhere} --describe")
+    assert re.search(r"retention_ms +30d +cluster", streamctl(dev, "cluster defaults"))
+    kafka("configs", f"{everywhere} --alter --delete-config log.retention.ms")
+
+
 def test_replicas_are_reassigned_and_the_preferred_leader_is_elected(dev, kafka, tmp_path):
     def reassign(replicas):
         plan = {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": replicas}]}
