@@ -26,6 +26,7 @@ class TopicDraft:
 
     __slots__ = (
         "changed",
+        "has_new_defaults",
         "kafka_configs",
         "mirror",
         "name",
@@ -43,6 +44,7 @@ class TopicDraft:
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
         self.overrides = topic.overrides
+        self.has_new_defaults = False
         self.kafka_configs = topic.kafka_configs
         self.changed: dict[int, None] = {}
         self.tiers: dict[int, TierRecord] = {}
@@ -77,7 +79,12 @@ class TopicDraft:
         counts.add(after[known:])
 
     def freeze(self, defaults: Defaults) -> TopicImage:
-        return self.resolved(defaults)._replace(
+        was = self.was
+        # Most drafts change only partitions, and a broker's failure makes one of nearly every topic.
+        is_resolved = (
+            not self.has_new_defaults and self.overrides is was.overrides and self.mirror is was.mirror
+        )
+        return (was if is_resolved else self.resolved(defaults))._replace(
             partitions=tuple(self.partitions) if self.changed else self.was.partitions,
             kafka_configs=self.kafka_configs,
             tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
@@ -139,7 +146,7 @@ class ImageEdit:
             )
         self._topics.set(topic.topic_id, topic)
         self._topic_ids.set(topic.name, topic.topic_id)
-        self._drafts[topic.topic_id] = TopicDraft(topic)
+        self.draft(topic.topic_id).has_new_defaults = True
 
     def remove_topic(self, topic_id: bytes) -> None:
         """Remove a topic. Raises InvalidEditError if it does not exist."""
@@ -190,8 +197,10 @@ class ImageEdit:
         for topic_id in self._image.topics:
             if topic_id not in self._removed:
                 self.draft(topic_id)
-        for draft in self._drafts.values() if keeps_values else ():
-            draft.keep_values(draft.resolved(self.defaults), defaults)
+        for draft in self._drafts.values():
+            draft.has_new_defaults = True
+            if keeps_values:
+                draft.keep_values(draft.resolved(self.defaults), defaults)
         self.defaults = defaults
 
     def await_longest_logs(self) -> None:
