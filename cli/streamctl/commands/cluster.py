@@ -231,8 +231,8 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
     transactions and rack violations. --wait lists these, but neither waits nor fails for them.
 
     Notices do not change the exit code: dead letters, topics that a transaction has blocked for 10 s, groups
-    that do not commit, unfinished restores and an uneven cluster. They go to stderr, or under `notices` in
-    JSON.
+    that do not commit, unfinished restores, rejected TLS files, partitions that you may not describe and an
+    uneven cluster. They go to stderr, or under `notices` in JSON.
 
     \b
     streamctl cluster health || send-alert

@@ -15,6 +15,7 @@ from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState, broker_loads, leader_replicas
 from streamctl.reports.problems import passing
 from streamctl.reports.tier import read_tier
+from streamctl.reports.unseen import unseen_problems
 from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep_common.topics import INTERNAL_PREFIX
@@ -94,7 +95,10 @@ async def _read(cluster: Cluster) -> Reading:
     responding = [broker for broker, each in dirs.items() if not isinstance(each, StreamkeepError)]
     loads = await broker_loads(cluster, responding if quorum.cluster_id else [])
     tier = await read_tier(cluster) if quorum.cluster_id else None
-    state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier)
+    unseen = await unseen_problems(
+        cluster, described, quorum, topics, responding if quorum.cluster_id else []
+    )
+    state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier, unseen)
     reading = Reading(cluster.client.clock.now_ms() / 1_000, state, leader_replicas(state))
     try:
         return await _with_groups(cluster, reading)

@@ -14,6 +14,7 @@ from streamctl.reports.problems import Lasting, Notice, Problem
 from streamctl.reports.quorum import member_state
 from streamctl.reports.tier import read_tier, tier_problems
 from streamctl.reports.topics import partition_state, required_isr_of
+from streamctl.reports.unseen import unseen_problems
 from streamctl.reports.workloads import workload_problems
 from streamctl.text import counted
 from streamkeep import StreamkeepError, TopicPartition
@@ -34,7 +35,7 @@ class ClusterState:
     """The cluster state that the health check examines.
 
     `dirs` has each unfenced broker's log directories, or the error from asking for them. `loads` has the load
-    of each broker that reported it.
+    of each broker that reported it. `unseen` are the problems that the other fields do not show.
     """
 
     quorum: DescribeQuorumResponse
@@ -43,18 +44,22 @@ class ClusterState:
     dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]
     loads: Mapping[int, BrokerLoad] = field(default_factory=dict)
     tier: TierStatus | StreamkeepError | None = None
+    unseen: Sequence[Problem] = ()
 
 
 async def check_health(cluster: Cluster) -> list[Problem]:
     """Return the problems of the quorum, brokers, partitions, groups and workloads, in that order."""
-    described, quorum, topics = await asyncio.gather(
-        cluster.admin.describe_cluster(), cluster.quorum(), cluster.admin.describe_topics()
-    )
+    described, quorum = await asyncio.gather(cluster.admin.describe_cluster(), cluster.quorum())
+    topics = await cluster.admin.describe_topics()  # afterwards, so that a new topic does not seem hidden
     alive = [broker.broker_id for broker in described.brokers if not broker.fenced]
     dirs = await cluster.admin.describe_all_log_dirs(alive) if alive else {}
     responding = [number for number, each in dirs.items() if not isinstance(each, StreamkeepError)]
-    loads, tier = await asyncio.gather(broker_loads(cluster, responding), read_tier(cluster))
-    state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier)
+    loads, tier, unseen = await asyncio.gather(
+        broker_loads(cluster, responding),
+        read_tier(cluster),
+        unseen_problems(cluster, described, quorum, topics, responding),
+    )
+    state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier, unseen)
     if not alive:
         return problems(state)
     names, timeout_s = [each.name for each in topics], cluster.client.request_timeout_s
@@ -112,7 +117,7 @@ def problems(found: ClusterState) -> list[Problem]:
         for kind, name, text in imbalances(found.brokers, found.topics)
     ]
     tier = () if found.tier is None else tier_problems(found.tier)
-    servers = [*_of_quorum(found.quorum), *_of_brokers(found)]
+    servers = [*_of_quorum(found.quorum), *_of_brokers(found), *found.unseen]
     return [*servers, *_of_partitions(found.topics), *tier, *placement, *_of_restores(found.topics)]
 
 

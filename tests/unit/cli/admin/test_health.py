@@ -7,13 +7,21 @@ from streamctl.reports.group_health import NEVER_COMMITTED, STUCK_MS, Lag, falli
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState, problems
 from streamctl.reports.problems import Problem, faults, notices, passing
+from streamctl.reports.unseen import of_counts, of_files
 from streamkeep import CommittedOffset
 from streamkeep.errors import UnavailableError
 from streamkeep_proto.v1 import raft_pb2
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirState
-from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo, TopicSetting
+from streamkeep_proto.v1.coordinator_pb2 import (
+    BrokerInfo,
+    DescribeClusterResponse,
+    PartitionInfo,
+    TopicInfo,
+    TopicSetting,
+)
 from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE, GroupInfo, MemberInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse, MemberStatus
+from streamkeep_proto.v1.settings_pb2 import DescribedSetting
 
 WELL = PartitionInfo(partition=0, leader=1, replicas=[1, 2], isr=[1, 2])
 
@@ -84,3 +92,24 @@ def test_a_kafka_client_that_has_stopped_committing_is_stuck_and_is_named():
     assert obstacle_of(info, commits, STUCK_MS + 1).startswith("has committed nothing for")
     assert "with records left in t:0" in causes(view, STUCK_MS + 1)[0].problem
     assert obstacle_of(GroupInfo(group="connect.lake"), {}, STUCK_MS) == "", "a sink reports its own stalls"
+
+
+def test_a_cluster_without_brokers_is_unhealthy_until_one_starts():
+    (problem,) = passing(list(of_counts(DescribeClusterResponse(), [])))
+    assert "has no brokers" in problem.problem
+
+
+def test_partitions_that_the_user_may_not_describe_are_counted():
+    def judged(partitions, offline):
+        counts = DescribeClusterResponse(brokers=[{}], partitions=partitions, offline_partitions=offline)
+        listed = list(of_counts(counts, [topic(WELL, PartitionInfo())]))
+        return len(faults(listed)), len(notices(listed))
+
+    assert [judged(2, 1), judged(5, 1), judged(5, 2)] == [(0, 0), (0, 1), (1, 1)]
+
+
+def test_rejected_or_unchecked_tls_files_are_notices():
+    rejected = DescribedSetting(name="tls_certificate_file", problem="it has expired")
+    servers = {1: {"id": DescribedSetting()}, 2: {rejected.name: rejected}, 3: UnavailableError("gone")}
+    listed = list(of_files("broker", servers))
+    assert [each.name for each in notices(listed)] == ["2", "3"] and "it has expired" in listed[0].problem

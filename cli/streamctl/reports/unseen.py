@@ -1,0 +1,72 @@
+"""Finds the problems that no listed broker or partition shows: what is absent, hidden, or still to come."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from streamctl.reports.problems import Notice, Problem
+from streamctl.text import counted
+from streamkeep import StreamkeepError
+from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep.admin.settings import Settings
+    from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, TopicInfo
+    from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
+
+
+async def unseen_problems(
+    cluster: Cluster,
+    described: DescribeClusterResponse,
+    quorum: DescribeQuorumResponse,
+    topics: Sequence[TopicInfo],
+    brokers: Sequence[int],
+) -> list[Problem]:
+    """Compare the cluster's counts with `topics`, and ask the coordinators and these `brokers` for faults."""
+    members = [each.coordinator_id for each in quorum.members if each.state != MEMBER_UNREACHABLE]
+    admin = cluster.admin
+    asked = {
+        "coordinator": (admin.describe_settings_of_coordinators, members),
+        "broker": (admin.describe_settings_of_brokers, brokers),
+    }
+    roles = [role for role, (_, ids) in asked.items() if ids]
+    answers = await asyncio.gather(*(ask(ids) for ask, ids in asked.values() if ids))
+    files = [each for role, found in zip(roles, answers, strict=True) for each in of_files(role, found)]
+    return [*of_counts(described, topics), *files]
+
+
+def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -> Iterator[Problem]:
+    """Yield the problems that follow from the cluster's counts. `topics` are those that the user may see."""
+    if not described.brokers:
+        yield Problem(
+            "cluster",
+            described.cluster_id,
+            "has no brokers: start them; if they refuse to join, the coordinators may have lost their data "
+            "and formed a new cluster",
+        )
+    leaders = [each.leader for topic in topics for each in topic.partitions]
+    if (hidden := described.partitions - len(leaders)) <= 0:
+        return
+    if (offline := min(described.offline_partitions - leaders.count(0), hidden)) > 0:
+        text = f"no leader in {counted(offline, 'partition')} of topics that you may not describe"
+        yield Problem("cluster", described.cluster_id, text)
+    yield Notice(
+        "cluster",
+        described.cluster_id,
+        f"could not check {counted(hidden, 'partition')} without `describe` on their topics",
+    )
+
+
+def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:
+    """Yield a notice for each server that rejects its TLS files. It works until it restarts."""
+    for number, settings in servers.items():
+        if isinstance(settings, StreamkeepError):
+            yield Notice(role, str(number), f"could not check its TLS files: {settings.message or settings}")
+            continue
+        for each in settings.values():
+            if each.problem:
+                text = f"rejects its new TLS files ({each.name}), and keeps the previous ones: {each.problem}"
+                yield Notice(role, str(number), text)
