@@ -113,3 +113,8 @@ MAX_SEGMENT_BYTES = GIB
 
 A segment must parse as one protobuf message, and most languages limit a message's length to 31 bits.
 """
+
+
+def default_min_free_bytes(total_bytes: int) -> int:
+    """Return the default `min_free_bytes`: the smaller of 1 GiB and 5 % of the file system."""
+    return min(GIB, total_bytes // 20)

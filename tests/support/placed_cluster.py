@@ -99,7 +99,7 @@ class PlacedCluster:
 
     def rebalance(self):
         moves = self.plan()
-        targets = [api.PartitionTarget(topic=p.topic, partition=p.number, replicas=to) for p, to in moves]
+        targets = [api.PartitionTarget(topic=p.topic, partition=p.number, replicas=to) for p, to, _ in moves]
         for start in range(0, len(targets), MAX_MOVES_PER_REQUEST):
             explicit = api.ExplicitPlan(partitions=targets[start : start + MAX_MOVES_PER_REQUEST])
             self._carry_out(reassign_partitions(self.image, api.ReassignPartitionsRequest(explicit=explicit)))

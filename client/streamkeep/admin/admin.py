@@ -1121,7 +1121,7 @@ class Admin:
         replicas: Mapping[AnyTopicPartition, Sequence[int]],
         *,
         directory_ids: Mapping[AnyTopicPartition, Sequence[bytes]] | None = None,
-        rate_bytes: int = 0,
+        rate_bytes: int | None = None,
         validate_only: bool = False,
     ) -> Answers[TopicPartition, ReassignmentOutcome]:
         """Assign each partition to a list of broker ids, with the preferred leader first. Old replicas are
@@ -1132,7 +1132,8 @@ class Admin:
         moving to them. After an automatic retry, that can include moves that this call started.
 
         `rate_bytes` limits the bytes per second at which each new replica catches up, if it is over 16 MiB
-        behind. New writes do not count, and the limit ends with the move. It needs feature level 11.
+        behind. New writes do not count, and the limit ends with the move. It needs feature level 11. It also
+        replaces the rate of a partition that is already moving to these replicas, and 0 removes that.
         """
         targets = [
             PartitionTarget(
@@ -1156,7 +1157,8 @@ class Admin:
         self, broker_id: int, *, validate_only: bool = False
     ) -> Answers[TopicPartition, ReassignmentOutcome]:
         """Move all replicas off a broker, spreading them over brokers and racks. Call `drain_broker` first,
-        which stops new replicas from being placed on the broker but moves none.
+        which stops new replicas from being placed on the broker but moves none. Unlike `streamctl broker
+        drain`, it does not check for room.
 
         One call moves up to 1000 partitions; repeat it until the result is empty. Raises UnknownBrokerError.
         """

@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from streamctl.cluster import Cluster
+from streamctl.commands.rebalance.options import Pace
 from streamctl.commands.rebalance.proposal import propose
-from streamctl.commands.rebalance.running import Run
-from streamctl.commands.rebalance.schedule import Schedule
+from streamctl.commands.rebalance.running import carry_out
+from streamctl.commands.server.draining import until_drained
 from streamctl.errors import CommandError
 from streamkeep import Admin, Producer
 from streamkeep_common.limits import MIB
@@ -16,9 +17,7 @@ from tests.sim.whole_cluster import WholeCluster
 
 
 async def rebalance(cluster, rate_bytes=0):
-    proposal = await propose(cluster)
-    schedule = Schedule(proposal.moves, proposal.begun, at_once=4, rate_bytes=rate_bytes)
-    await Run(cluster, schedule, limits_copies=True).until_done(lambda _: None, stall_timeout_s=10)
+    await carry_out(cluster, await propose(cluster), Pace(4, rate_bytes), stall_timeout_s=10)
 
 
 async def one_of(world):
@@ -64,5 +63,51 @@ def test_a_rebalance_names_the_broker_that_it_waits_for_and_resumes_once_that_is
             await rebalance(cluster)
             brokers = (await admin.describe_cluster()).brokers
             assert [(each.replicas, each.leaders) for each in brokers] == [(4, 4)] * 3
+
+    run_simulation(1, story)
+
+
+async def drain(cluster, broker_id, pace):
+    proposal = await propose(cluster, draining=broker_id)
+    proposal.check(pace.at_once)
+    await cluster.admin.drain_broker(broker_id)
+    await until_drained(cluster, broker_id, proposal, pace, stall_timeout_s=60)
+
+
+def test_a_move_in_progress_gets_a_rate_then_another_and_then_none():
+    async def story(simulation):
+        world = WholeCluster(simulation, brokers=2)
+        await one_of(world)
+        async with world.client() as client, Admin(client) as admin, Producer(client) as producer:
+            cluster = Cluster(client, admin, warn=pytest.fail)
+            await admin.create_topic("t", partitions=1)
+            for _ in range(48):
+                await producer.send("t", world.rng.randbytes(MIB // 2))
+            await producer.flush()
+            await world.start_broker(2)
+            for pace in (Pace(4, 1024, is_given=True), Pace(4, 2048, is_given=True), Pace(4, 0)):
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(drain(cluster, 1, pace), 10)
+                assert [each.rate_bytes for each in await admin.list_reassignments()] == [
+                    pace.rate_bytes or 2048
+                ]
+            await admin.reassign_partitions({("t", 0): [2]})
+            assert [each.rate_bytes for each in await admin.list_reassignments()] == [2048]
+            await asyncio.wait_for(drain(cluster, 1, Pace(4, 0, is_given=True)), 10)
+
+    run_simulation(1, story)
+
+
+def test_a_cluster_of_three_shrinks_to_two_and_keeps_its_groups_offsets():
+    async def story(simulation):
+        world = WholeCluster(simulation, brokers=3)
+        await world.start()
+        async with world.client() as client, Admin(client) as admin:
+            await admin.create_topic("t", partitions=3, replication_factor=2)
+            (await admin.alter_group_offsets("g", {("t", 0): 0})).values_or_raise()
+            await drain(Cluster(client, admin, warn=pytest.fail), 3, Pace(100, 0))
+            await world.sleep(12)
+            assert {each.replication_factor for each in await admin.list_topics()} == {2}
+            assert [each.group for each in await admin.list_groups()] == ["g"]
 
     run_simulation(1, story)

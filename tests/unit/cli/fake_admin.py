@@ -73,13 +73,21 @@ class FakeAdmin:
     verified: list[VerifiedPartition] = field(default_factory=list)
     brokers: list[list[BrokerInfo]] = field(default_factory=lambda: [[]])
     dirs: list[LogDir] | StreamkeepError = field(default_factory=list)
-    topics: dict[str, list[PartitionInfo]] = field(default_factory=lambda: {"t": [PartitionInfo()]})
+    topics: dict[str, list[PartitionInfo]] = field(
+        default_factory=lambda: {"t": [PartitionInfo(replicas=[3])]}
+    )
+    hidden_partitions: int = 0
     asked: list[tuple[Any, ...]] = field(default_factory=list)
 
     # --- moves ---
 
     async def reassign_partitions(
-        self, replicas: Mapping[Any, Any], *, directory_ids: Mapping[Any, Any], validate_only: bool
+        self,
+        replicas: Mapping[Any, Any],
+        *,
+        directory_ids: Mapping[Any, Any],
+        rate_bytes: int | None,
+        validate_only: bool = False,
     ) -> list[ReassignmentOutcome]:
         self.asked.append(("reassign", dict(replicas), dict(directory_ids), validate_only))
         return _next(self.outcomes)
@@ -125,7 +133,10 @@ class FakeAdmin:
     # --- brokers and topics ---
 
     async def describe_cluster(self) -> DescribeClusterResponse:
-        return DescribeClusterResponse(brokers=_next(self.brokers))
+        return DescribeClusterResponse(
+            brokers=_next(self.brokers),
+            partitions=sum(map(len, self.topics.values())) + self.hidden_partitions,
+        )
 
     async def describe_all_log_dirs(
         self, brokers: Iterable[int]
@@ -145,7 +156,7 @@ class FakeAdmin:
         self.asked.append(("remove", broker_id))
 
     async def describe_topics(self, names: Sequence[str] = ()) -> list[TopicInfo]:
-        return [TopicInfo(name=name, partitions=self.topics[name]) for name in names]
+        return [TopicInfo(name=name, partitions=self.topics[name]) for name in names or self.topics]
 
     async def delete_topics(self, names: Iterable[str], *, validate_only: bool) -> list[TopicOutcome]:
         self.asked.append(("delete", list(names), validate_only))

@@ -8,6 +8,7 @@ import pytest
 
 from streamctl.commands.cheat.pages import PAGES
 from streamctl.shapes import LINES, SHAPES, UNPROMISED
+from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDir
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
 from tests.support.cli.command_tree import commands
 from tests.support.cli.conforming import faults
@@ -54,7 +55,12 @@ def test_data_have_the_form_that_is_promised(
     monkeypatch: pytest.MonkeyPatch, path: str, arguments: list[str]
 ) -> None:
     fake_cluster(
-        FakeAdmin(outcomes=[[outcome()]], moves=[[move()]], brokers=[[BrokerInfo(broker_id=3, replicas=1)]]),
+        FakeAdmin(
+            outcomes=[[outcome()]],
+            moves=[[move()]],
+            brokers=[[BrokerInfo(broker_id=3), BrokerInfo(broker_id=4)]],
+            dirs=[LogDir(state=ONLINE)],
+        ),
         monkeypatch,
     )
     result = streamctl(*path.split(), *arguments, "-o", "json")

@@ -15,11 +15,11 @@ from enum import Enum, auto
 from pathlib import Path
 
 from streamkeep_common.errors import DiskFullError, DiskStalledError, StorageFailedError
+from streamkeep_common.limits import default_min_free_bytes
 from streamkeep_common.seams import FileSystemSpace
 from streamkeep_proto.v1 import broker_pb2
 from streamkeep_proto.v1.broker_pb2 import LogDirState
 
-GIB = 1 << 30
 RESUME_FACTOR = 2
 """A full directory accepts writes again once its free space exceeds this multiple of the minimum.
 
@@ -35,11 +35,6 @@ class Reserve(Enum):
     """For an ordinary topic: transaction markers, and what a replica must copy to store them."""
     ALL = auto()
     """For internal topics."""
-
-
-def default_min_free_bytes(total_bytes: int) -> int:
-    """Return the default minimum free space: the smaller of 1 GiB and 5 % of the file system."""
-    return min(GIB, total_bytes // 20)
 
 
 class LogDirectory:

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from streamctl.commands.partition.targets import Target, by_partition, parse_target, read_plan
+from streamctl.commands.rebalance.options import rate_option
 from streamctl.completion import partitions as complete_partition
 from streamctl.completion import topics as complete_topic
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, list_options, pass_invocation
 from streamctl.selection.partitions import parse_partition
-from streamctl.text import counted
+from streamctl.text import counted, size_text
 from streamctl.ui.output import emit, note
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
@@ -53,6 +54,10 @@ def _targets(
     help="First set catch_up_rate_bytes of these topics to this per-partition limit, such as 10MiB. "
     "The limit remains until you unset it.",
 )
+@rate_option(
+    "Bytes per second for each new replica of these moves, or none. It also applies to a partition that is "
+    "already moving to these replicas."
+)
 @click.option(
     "--wait",
     is_flag=True,
@@ -68,6 +73,7 @@ def reassign(
     named: Mapping[tuple[str, int], Target],
     plan: Path | None,
     throttle: str | None,
+    rate_bytes: int | None,
     wait: bool,
     dry_run: bool,
 ) -> None:
@@ -90,12 +96,14 @@ def reassign(
         raise click.UsageError("nothing to move: give --partition or --plan")
 
     async def work(cluster: Cluster) -> list[PlannedMove]:
-        moves = await _reassign(cluster, targets, validate_only=dry_run or throttle is not None)
+        moves = await _reassign(cluster, targets, rate_bytes, validate_only=dry_run or throttle is not None)
         if throttle is not None and not dry_run:
             check_plan(moves)
             await bound(cluster, sorted({topic for topic, _ in targets}), throttle)
-            moves = await _reassign(cluster, targets, validate_only=False)
+            moves = await _reassign(cluster, targets, rate_bytes, validate_only=False)
         show_plan(invocation, moves, is_dry=dry_run)
+        if rate_bytes is not None and not dry_run:
+            await _show_rates(cluster, targets, rate_bytes)
         if wait and not dry_run:
             await until_all_moved(invocation, cluster, moves, wanted=targets)
         return moves
@@ -104,7 +112,11 @@ def reassign(
 
 
 async def _reassign(
-    cluster: Cluster, targets: Mapping[tuple[str, int], Target], *, validate_only: bool
+    cluster: Cluster,
+    targets: Mapping[tuple[str, int], Target],
+    rate_bytes: int | None,
+    *,
+    validate_only: bool,
 ) -> list[PlannedMove]:
     from streamctl.commands.partition.planned import planned
     from streamctl.commands.partition.targets import directory_ids
@@ -112,9 +124,18 @@ async def _reassign(
     outcomes = await cluster.admin.reassign_partitions(
         {name: target.replicas for name, target in targets.items()},
         directory_ids=await directory_ids(cluster, targets),
+        rate_bytes=rate_bytes,
         validate_only=validate_only,
     )
     return await planned(cluster, outcomes)
+
+
+async def _show_rates(cluster: Cluster, targets: Mapping[tuple[str, int], Target], rate_bytes: int) -> None:
+    """Say how many moves have the rate now, since those that were already running have no outcome."""
+    running = await cluster.admin.list_reassignments(sorted({topic for topic, _ in targets}))
+    count = sum(it.topic_partition in targets and it.rate_bytes == rate_bytes for it in running)
+    limit = f"a rate of {size_text(rate_bytes)}/s" if rate_bytes else "no rate limit"
+    note(f"In progress with {limit}: {counted(count, 'move')}.")
 
 
 @click.command(cls=WatchedCommand)

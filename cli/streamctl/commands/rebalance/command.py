@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.rebalance.options import FEW_AT_ONCE, Pace, at_once_option, total_rate_option
 from streamctl.contexts.danger import require_confirmation
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
 from streamctl.text import counted
@@ -21,39 +22,26 @@ HOW_TO_GO_ON = (
 )
 
 
-def _rate_bytes(_context: click.Context, _option: click.Parameter, text: str) -> int:
-    from streamkeep_common.settings.types import size
-
-    try:
-        return 0 if text == "none" else size(1024, 2**53).parse(text)
-    except ValueError:
-        raise click.BadParameter(f"'{text}' is not a size of at least 1KiB, such as 20MiB, or none") from None
+DEFAULT_RATE_BYTES = 64 * 2**20
 
 
 @click.command()
-@click.option(
-    "--at-once",
-    type=click.IntRange(1, 100),
-    default=4,
-    show_default=True,
-    help="How many partitions are copied at a time.",
-)
-@click.option(
-    "--rate",
-    "rate_bytes",
-    metavar="SIZE",
-    default="64MiB",
-    show_default=True,
-    callback=_rate_bytes,
-    help="Bytes per second for all copies together, or none. New writes are replicated in addition.",
-)
+@at_once_option(str(FEW_AT_ONCE))
+@total_rate_option("64MiB")
 @click.option("--cancel", is_flag=True, help="Revert all moves in progress, whoever started them.")
 @yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
 def rebalance(
-    invocation: Invocation, /, *, at_once: int, rate_bytes: int, cancel: bool, yes: bool, dry_run: bool
+    invocation: Invocation,
+    /,
+    *,
+    at_once: int | None,
+    rate_bytes: int | None,
+    cancel: bool,
+    yes: bool,
+    dry_run: bool,
 ) -> None:
     """Repair rack violations, and even out replicas, leaders and bytes over all brokers.
 
@@ -72,14 +60,16 @@ def rebalance(
     if cancel:
         _cancel(invocation, yes=yes, dry_run=dry_run)
         return
+    is_given = rate_bytes is not None
+    pace = Pace(at_once or FEW_AT_ONCE, DEFAULT_RATE_BYTES if rate_bytes is None else rate_bytes, is_given)
     proposal = ask(invocation, propose)
     _show(invocation, proposal, is_dry=dry_run or not yes)
-    proposal.check_room()
+    proposal.check(pace.at_once)
     if dry_run or not (proposal.moves or proposal.begun):
         return
     if proposal.moves:
         require_confirmation(invocation, "Carry out this plan?", yes=yes)
-    ask(invocation, lambda cluster: _run(invocation, cluster, proposal, at_once, rate_bytes))
+    ask(invocation, lambda cluster: _run(invocation, cluster, proposal, pace))
     note("The rebalance is complete.")
 
 
@@ -89,6 +79,8 @@ def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
     moves = proposal.planned_moves()
     tables = [plan_table(moves)] if moves else []
     emit(invocation, [each.fields() for each in moves], *tables, proposal.brokers_table())
+    for warning in proposal.warnings():
+        note(warning)
     if proposal.begun:
         note(f"Already being moved, and counted at the target: {counted(len(proposal.begun), 'partition')}.")
     if moves:
@@ -97,25 +89,14 @@ def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
         note("The cluster is as even as its racks allow; there is nothing to move.")
 
 
-async def _run(
-    invocation: Invocation, cluster: Cluster, proposal: Proposal, at_once: int, rate_bytes: int
-) -> None:
-    from streamctl.commands.rebalance.running import Run
-    from streamctl.commands.rebalance.schedule import Schedule
-    from streamctl.ui.progress import progress_bar
-    from streamkeep_common.image.features import MOVE_RATE_FEATURE_LEVEL
+async def _run(invocation: Invocation, cluster: Cluster, proposal: Proposal, pace: Pace) -> None:
+    from streamctl.commands.rebalance.running import carry_out
 
-    limits_copies = proposal.cluster.feature_level >= MOVE_RATE_FEATURE_LEVEL
-    if rate_bytes and not limits_copies:
-        note("Until `streamctl cluster upgrade` has run, --rate limits only how soon the next move starts.")
-    schedule = Schedule(proposal.moves, proposal.begun, at_once=at_once, rate_bytes=rate_bytes)
     try:
-        with progress_bar("partitions moved", schedule.left) as advance:
-            run = Run(cluster, schedule, limits_copies=limits_copies)
-            await run.until_done(advance, stall_timeout_s=invocation.stall_timeout_s)
-    finally:
-        if schedule.left:
-            note(HOW_TO_GO_ON)
+        await carry_out(cluster, proposal, pace, stall_timeout_s=invocation.stall_timeout_s)
+    except BaseException:
+        note(HOW_TO_GO_ON)
+        raise
 
 
 def _cancel(invocation: Invocation, *, yes: bool, dry_run: bool) -> None:

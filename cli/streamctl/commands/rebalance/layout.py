@@ -21,6 +21,7 @@ class Partition(NamedTuple):
     number: int
     replicas: Replicas
     size_bytes: int = 0
+    is_internal: bool = False
 
 
 class Layout:
@@ -52,7 +53,7 @@ class Layout:
             self._count(at, 1)
 
     def _count(self, at: int, sign: int) -> None:
-        topic, _, _, size_bytes = self.partitions[at]
+        topic, size_bytes = self.partitions[at].topic, self.partitions[at].size_bytes
         leader, *followers = replicas = self.replicas[at]
         self.leader_counts[leader] += sign
         self.topic_leaders[topic, leader] += sign

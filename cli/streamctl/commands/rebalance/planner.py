@@ -4,12 +4,14 @@ The planner is greedy. It empties drained brokers and repairs rack violations, a
 counts, leaders and bytes. Evening out leaders includes each topic's leaders, and the successors to which a
 broker's partitions fail over. No step undoes a more important one, and the steps repeat until none finds an
 improvement. A cluster that has carried out its plan therefore gets an empty one.
+
+A drain takes only the first step, for one broker.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from heapq import nlargest, nsmallest
 from itertools import islice, takewhile
@@ -18,8 +20,12 @@ from zlib import crc32
 
 from streamctl.commands.rebalance.layout import Edit, Layout, Partition
 from streamctl.commands.rebalance.levelling import level
+from streamctl.commands.rebalance.room import Room
 from streamkeep_common.balance import Broker, Racks, Replicas
 from streamkeep_common.limits import MIB
+
+Cost = Callable[[int], tuple[bool, ...]]
+"""Returns what speaks against giving a broker a replica, most important first."""
 
 CANDIDATES = 16
 """How many partitions are compared for one move. Comparing all would make planning quadratic."""
@@ -33,10 +39,11 @@ TOLERATED_BYTES_SHARE = 0.1
 
 
 class Move(NamedTuple):
-    """A partition, and the replicas that it should have."""
+    """A partition, and the replicas that it should have. `directories` may choose a new one's directory."""
 
     partition: Partition
     target: Replicas
+    directories: Mapping[int, bytes] = {}
 
     @property
     def key(self) -> tuple[str, int]:
@@ -48,8 +55,17 @@ class Move(NamedTuple):
         return tuple(each for each in self.target if each not in self.partition.replicas)
 
     @property
+    def removed(self) -> Replicas:
+        return tuple(each for each in self.partition.replicas if each not in self.target)
+
+    @property
     def copied_bytes(self) -> int:
         return self.partition.size_bytes * len(self.copies)
+
+    def counted_in(self, room: Room) -> Move:
+        """Count the space that the move takes, and return it with the log directories that `room` chose."""
+        directories = room.move(self.key, self.partition.size_bytes, self.copies, self.removed)
+        return self._replace(directories=directories)
 
 
 def plan(brokers: Iterable[Broker], partitions: Iterable[Partition]) -> list[Move]:
@@ -73,6 +89,36 @@ def plan(brokers: Iterable[Broker], partitions: Iterable[Partition]) -> list[Mov
     return sorted(moves, key=lambda each: (not racks.is_violated(each.partition.replicas), each.partition))
 
 
+def plan_drain(
+    brokers: Iterable[Broker],
+    partitions: Sequence[Partition],
+    drained: int,
+    live: Collection[int],
+    room: Room,
+) -> list[Move]:
+    """Return the moves that empty a drained broker, and count them in `room`.
+
+    A partition whose replica no live broker can take keeps its replicas, unless that one is spare. A replica
+    waits for a broker that is down only if its rack needs it, and no copy is missing already.
+    """
+    racks = Racks(brokers)
+    layout = Layout(racks, partitions, [each.replicas for each in partitions])
+    members = [each for each in racks.members if room.is_writable(each) and (each in live or drained in live)]
+    moves = []
+    for at in sorted(layout.held[drained], key=lambda each: -partitions[each].size_bytes):
+        partition = partitions[at]
+
+        def cost(new: int, size_bytes: int = partition.size_bytes) -> tuple[bool, bool]:
+            return new not in live, not room.fits(new, size_bytes)
+
+        has_heir = any(each in live and each not in partition.replicas for each in members)
+        _vacate(layout, at, drained, members if has_heir else (), cost)
+        if partition.replicas[0] == drained and drained not in layout.replicas[at]:
+            _choose_leader(layout, at, live)
+        moves.append(Move(partition, layout.replicas[at]).counted_in(room))
+    return sorted(moves, key=lambda each: each.key)
+
+
 # --- racks and drained brokers ---
 
 
@@ -81,25 +127,66 @@ def _repair(layout: Layout) -> None:
     for at, before in enumerate(layout.replicas):
         for each in before:
             if each not in racks.members:
-                _move_best(layout, at, [each], least_gain=-len(before))
-        while racks.is_violated(layout.replicas[at]) and _move_best(layout, at, layout.replicas[at], 1):
+                _vacate(layout, at, each, racks.members)
+        while racks.is_violated(layout.replicas[at]) and _move_best(
+            layout, at, layout.replicas[at], racks.members, 1
+        ):
             pass
 
 
-def _move_best(layout: Layout, at: int, sources: Sequence[int], least_gain: int) -> bool:
-    """Move one of these replicas to the emptiest rack. Return False if no move gains `least_gain`."""
-    replicas, counts = layout.replicas[at], layout.replica_counts
+def _vacate(
+    layout: Layout, at: int, source: int, destinations: Iterable[int], cost: Cost = lambda _: ()
+) -> None:
+    """Move a replica off a drained broker, or drop it if it is spare and no broker can take it."""
+    replicas = layout.replicas[at]
+    is_moved = _move_best(layout, at, [source], destinations, -len(replicas), cost=cost)
+    if not is_moved and layout.racks.is_spare(
+        replicas, source, is_internal=layout.partitions[at].is_internal
+    ):
+        layout.apply({at: tuple(each for each in replicas if each != source)})
+
+
+def _move_best(
+    layout: Layout,
+    at: int,
+    sources: Sequence[int],
+    destinations: Iterable[int],
+    least_gain: int,
+    *,
+    cost: Cost = lambda _: (),
+) -> bool:
+    """Move one of these replicas to the emptiest rack. Return False if no move gains `least_gain`.
+
+    Within a rack, a machine without a replica comes first, and then the destination's `cost`.
+    """
+    racks, replicas, counts = layout.racks, layout.replicas[at], layout.replica_counts
     topic = layout.partitions[at].topic
     choices = [
-        (-gain, counts[new] - counts[old], layout.topic_replicas[topic, new], old, new)
-        for new in layout.racks.members
+        (-gain, shared, cost(new), counts[new] - counts[old], layout.topic_replicas[topic, new], old, new)
+        for new in destinations
         if new not in replicas
         for old in sources
-        if (gain := layout.racks.gain(replicas, old, new)) >= least_gain
+        if (gain := racks.gain(replicas, old, new)) >= least_gain
+        for shared in [sum(each != old and each in replicas for each in racks.siblings.get(new, ()))]
     ]
     if choices:
         layout.apply({at: layout.with_best_successor(layout.moved(at, *min(choices)[-2:]))})
     return bool(choices)
+
+
+def _choose_leader(layout: Layout, at: int, live: Collection[int]) -> None:
+    """Prefer the live replica whose broker leads the fewest others, first of the topic and then in all."""
+    topic, replicas = layout.partitions[at].topic, layout.replicas[at]
+
+    def load(broker: int) -> tuple[bool, int, int]:
+        own = broker == replicas[0]
+        return (
+            broker not in live,
+            layout.topic_leaders[topic, broker] - own,
+            layout.leader_counts[broker] - own,
+        )
+
+    layout.apply({at: layout.led_by(at, min(replicas, key=load))})
 
 
 # --- replica counts ---
@@ -114,7 +201,7 @@ def _replica_move(layout: Layout, source: int, destination: int) -> Edit | None:
     """Choose a replica that needs no further copy, or else one whose topic is the most uneven."""
 
     def cost(at: int) -> tuple[int, int]:
-        topic, _, present, _ = layout.partitions[at]
+        topic, present = layout.partitions[at].topic, layout.partitions[at].replicas
         more_copies = (destination not in present) - (source not in present)
         return more_copies, layout.topic_replicas[topic, destination] - layout.topic_replicas[topic, source]
 

@@ -1,43 +1,49 @@
-"""Plans a rebalance of a live cluster, and describes the plan to the user."""
+"""Plans a rebalance or a drain of a live cluster, and describes the plan to the user."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from streamctl.commands.partition.planned import PlannedMove
+from streamctl.commands.partition.planned import PlannedMove, check_plan
 from streamctl.commands.rebalance.layout import Partition
-from streamctl.commands.rebalance.planner import Move, plan
+from streamctl.commands.rebalance.planner import Move, plan, plan_drain
+from streamctl.commands.rebalance.room import Key, Room
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.balance import target_replicas
 from streamctl.reports.table import Table
 from streamctl.text import brokers_text, counted, size_text
 from streamkeep import StreamkeepError
 from streamkeep.admin.placement import reassignments_of
-from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
-from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, ReassignmentOutcome
+from streamkeep_common.balance import Racks, Replicas
+from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
+from streamkeep_proto.v1.broker_pb2 import LogDir
+from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, ReassignmentOutcome, TopicInfo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamctl.commands.rebalance.schedule import Key
-    from streamkeep_common.balance import Replicas
-
-USABLE_SHARE = 0.9
-"""The share of a broker's free space that a rebalance may use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """A plan, and the cluster for which it was made. `begun` has the targets of moves in progress."""
+    """A plan, and the cluster for which it was made. `begun` has the targets of moves in progress.
+
+    A move whose target is the partition's present replicas is one that a drain needs, but cannot make.
+    """
 
     cluster: DescribeClusterResponse
-    dirs: Mapping[int, Sequence[LogDir]]
+    room: Room
     partitions: Sequence[Partition]
     begun: Mapping[Key, Replicas]
     moves: Sequence[Move]
+
+    @property
+    def hidden(self) -> int:
+        """The number of partitions that the user may not describe."""
+        return max(self.cluster.partitions - len(self.partitions), 0)
 
     @property
     def after(self) -> list[Partition]:
@@ -45,19 +51,7 @@ class Proposal:
         return [each._replace(replicas=targets.get(each[:2], each.replicas)) for each in self.partitions]
 
     def planned_moves(self) -> list[PlannedMove]:
-        return [
-            PlannedMove(
-                ReassignmentOutcome(
-                    topic=each.partition.topic,
-                    partition=each.partition.number,
-                    from_replicas=each.partition.replicas,
-                    to_replicas=each.target,
-                    copies=each.copies,
-                ),
-                each.copied_bytes,
-            )
-            for each in self.moves
-        ]
+        return [PlannedMove(_outcome(each), each.copied_bytes) for each in self.moves]
 
     def brokers_table(self) -> Table:
         """Return each broker's replicas, preferred leaders and bytes, before and after the rebalance."""
@@ -73,17 +67,62 @@ class Proposal:
         ]
         return Table(("BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE"), rows)
 
-    def check_room(self) -> None:
-        """Raise CommandError if a broker has no room for what the plan gives it."""
-        before, after = _loads(self.partitions)[2], _loads(self.after)[2]
-        for number in sorted({each for move in self.moves for each in move.copies} & self.dirs.keys()):
-            online = [each for each in self.dirs[number] if each.state == LogDirState.ONLINE]
-            free_bytes, more_bytes = sum(each.free_bytes for each in online), after[number] - before[number]
-            if not online or more_bytes > USABLE_SHARE * free_bytes:
-                raise CommandError(
-                    f"broker {number} would grow by {size_text(max(more_bytes, 0))}, but its writable log "
-                    f"directories have {size_text(free_bytes)} free; make room, or drain the broker"
-                )
+    def warnings(self) -> Iterator[str]:
+        """Yield what the user should know before the plan is carried out."""
+        brokers, racks = self.cluster.brokers, Racks(self.cluster.brokers)
+        if silent := [e.broker_id for e in brokers if not (self.room.knows(e.broker_id) or e.draining)]:
+            yield (
+                f"No response from {brokers_text(silent)}: sizes may be too low, and moves may have to wait. "
+                "If a broker is gone for good, run `streamctl broker drain` for it first."
+            )
+        if self.hidden:
+            yield (
+                f"The plan leaves out {counted(self.hidden, 'partition')} that could not be described, so "
+                "their room is not checked."
+            )
+        crowded = [
+            it
+            for it in self.moves
+            if _fullest(racks, it.target)[1] > _fullest(racks, it.partition.replicas)[1]
+        ]
+        if crowded:
+            (topic, number), (rack, count) = crowded[0].key, _fullest(racks, crowded[0].target)
+            yield (
+                f"Warning: more replicas will share a rack in {counted(len(crowded), 'partition')}, and "
+                f"would fail together: {topic}:{number} will have {count} in rack {rack}."
+            )
+        if shrunk := sorted({it.partition.topic for it in self.moves if len(it.removed) > len(it.copies)}):
+            yield f"Warning: for lack of brokers, these topics will have fewer replicas: {', '.join(shrunk)}."
+
+    def check(self, at_once: int) -> None:
+        """Raise CommandError if a replica has no destination, or a file system has no room for the plan."""
+        check_plan(self.planned_moves())
+        for number in sorted({each for move in self.moves for each in move.copies}):
+            if not self.room.is_writable(number):
+                raise CommandError(f"broker {number} has no writable log directory; make room, or drain it")
+        for shortage in self.room.shortages(at_once) if self.moves else ():
+            raise CommandError(shortage)
+
+
+def _outcome(move: Move) -> ReassignmentOutcome:
+    topic, number = move.key
+    if move.target == move.partition.replicas:
+        error = InvalidReplicaAssignmentError(
+            f"no other live broker has room for a replica of {topic}-{number}: add a broker, or lower the "
+            "replication factor"
+        )
+        return ReassignmentOutcome(topic=topic, partition=number, error=to_proto(error))
+    return ReassignmentOutcome(
+        topic=topic,
+        partition=number,
+        from_replicas=move.partition.replicas,
+        to_replicas=move.target,
+        copies=move.copies,
+    )
+
+
+def _fullest(racks: Racks, replicas: Replicas) -> tuple[str | int, int]:
+    return Counter(racks.of(replicas)).most_common(1)[0]
 
 
 def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int], Counter[int]]:
@@ -95,8 +134,8 @@ def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int],
     return replicas, leaders, sizes
 
 
-async def propose(cluster: Cluster) -> Proposal:
-    """Plan a rebalance. A partition that is being moved counts at its target."""
+async def propose(cluster: Cluster, *, draining: int = 0) -> Proposal:
+    """Plan a rebalance, or only the moves that empty the broker `draining`."""
     described, topics = await asyncio.gather(
         cluster.admin.describe_cluster(), cluster.admin.describe_topics()
     )
@@ -105,23 +144,49 @@ async def propose(cluster: Cluster) -> Proposal:
     live = [each.broker_id for each in described.brokers if not each.fenced]
     answers = await cluster.admin.describe_all_log_dirs(live) if live else {}
     dirs = {number: each for number, each in answers.items() if not isinstance(each, StreamkeepError)}
+    return proposal_for(described, topics, dirs, draining=draining)
+
+
+def proposal_for(
+    cluster: DescribeClusterResponse,
+    topics: Sequence[TopicInfo],
+    dirs: Mapping[int, Sequence[LogDir]],
+    *,
+    draining: int = 0,
+) -> Proposal:
+    """Like `propose`, given the cluster's state. A partition that is being moved counts at its target."""
+    for broker in cluster.brokers:
+        broker.draining |= broker.broker_id == draining
+    partitions = _partitions(topics, dirs)
+    minimums = {int(it.value) for topic in topics for it in topic.settings if it.name == "min_free_bytes"}
+    room, begun = Room(cluster.brokers, dirs, minimums), {}
+    for each in (move for topic in topics for move in reassignments_of(topic)):
+        key: Key = each.topic_partition
+        room.move(key, partitions[key].size_bytes, each.adding, each.removing)
+        if not draining or draining in each.target + each.removing:
+            begun[key] = each.target
+    listed = list(partitions.values())
+    if draining:
+        live = {each.broker_id for each in cluster.brokers if not each.fenced}
+        moves = plan_drain(cluster.brokers, listed, draining, live, room)
+    else:
+        moves = [each.counted_in(room) for each in plan(cluster.brokers, listed)]
+    return Proposal(cluster, room, listed, begun, moves)
+
+
+def _partitions(topics: Sequence[TopicInfo], dirs: Mapping[int, Sequence[LogDir]]) -> dict[Key, Partition]:
     sizes: Counter[tuple[bytes, int]] = Counter()
     for replica in (each for of_one in dirs.values() for log_dir in of_one for each in log_dir.replicas):
         key = replica.topic_id, replica.partition
         sizes[key] = max(sizes[key], replica.size_bytes)
-    partitions = [
-        Partition(topic.name, each.partition, target_replicas(each), sizes[topic.topic_id, each.partition])
+    return {
+        (topic.name, each.partition): Partition(
+            topic.name,
+            each.partition,
+            target_replicas(each),
+            sizes[topic.topic_id, each.partition],
+            topic.internal,
+        )
         for topic in topics
         for each in topic.partitions
-    ]
-    if silent := [e.broker_id for e in described.brokers if e.broker_id not in dirs and not e.draining]:
-        cluster.warn(
-            f"No response from {brokers_text(silent)}: sizes may be too low, and moves may have to wait. "
-            "If a broker is gone for good, run `streamctl broker drain` for it first."
-        )
-    if (hidden := described.partitions - len(partitions)) > 0:
-        cluster.warn(f"The plan leaves out {counted(hidden, 'partition')} that could not be described.")
-    begun: dict[Key, Replicas] = {
-        move.topic_partition: move.target for topic in topics for move in reassignments_of(topic)
     }
-    return Proposal(described, dirs, partitions, begun, plan(described.brokers, partitions))

@@ -1,16 +1,18 @@
-"""Carries out a rebalance: polls the cluster, starts the moves that are due, and elects their leaders."""
+"""Carries out a plan: polls the cluster, starts the moves that are due, and elects their leaders."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from itertools import groupby
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from streamctl.commands.rebalance.schedule import Key, MoveTakenOverError, Schedule
+from streamctl.commands.partition.planned import PlannedMove
+from streamctl.commands.rebalance.schedule import Schedule
 from streamctl.errors import CommandError, ExitCode, exit_code_for
+from streamctl.reports.balance import target_replicas
 from streamctl.reports.moves import disk_trouble, moves_in_progress
 from streamctl.text import counted
+from streamctl.ui.progress import progress_bar
 from streamkeep import StreamkeepError
 from streamkeep_common.errors import (
     InvalidReplicaAssignmentError,
@@ -18,11 +20,15 @@ from streamkeep_common.errors import (
     UnknownTopicError,
     from_proto,
 )
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, MOVE_RATE_FEATURE_LEVEL
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamctl.commands.rebalance.options import Pace
     from streamctl.commands.rebalance.planner import Move
-    from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
+    from streamctl.commands.rebalance.proposal import Proposal
+    from streamctl.commands.rebalance.room import Key
+    from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, ReassignmentOutcome
 
 POLL_S = 0.1
 LONGEST_PAUSE_S = 5.0
@@ -33,10 +39,49 @@ MEASURE_S = 2.0
 """How often the brokers are asked how much is left to copy, while no move ends."""
 
 
-class Run:
-    """One run of a schedule. Without `limits_copies`, the brokers get no rate limit for each copy."""
+async def carry_out(cluster: Cluster, proposal: Proposal, pace: Pace, *, stall_timeout_s: float) -> None:
+    """Make the moves of a plan, and wait for them. Raises CommandError as `Run.until_done` does."""
+    schedule = Schedule(proposal.moves, proposal.begun, at_once=pace.at_once, rate_bytes=pace.rate_bytes)
+    with progress_bar("partitions moved", schedule.left) as advance:
+        await _run_of(cluster, proposal, pace, schedule).until_done(advance, stall_timeout_s=stall_timeout_s)
 
-    def __init__(self, cluster: Cluster, schedule: Schedule, *, limits_copies: bool) -> None:
+
+async def start_all(cluster: Cluster, proposal: Proposal, pace: Pace) -> list[PlannedMove]:
+    """Start all moves of a plan at once, and return them with the errors of those that were refused."""
+    at_once = len(proposal.moves) + len(proposal.begun)
+    schedule = Schedule(proposal.moves, proposal.begun, at_once=at_once, rate_bytes=pace.rate_bytes)
+    run = _run_of(cluster, proposal, pace, schedule)
+    await run.refresh()
+    refused = await run.reassign(proposal.moves)
+    return [
+        PlannedMove(refused[move.key], None) if move.key in refused else planned
+        for move, planned in zip(proposal.moves, proposal.planned_moves(), strict=True)
+    ]
+
+
+def _run_of(cluster: Cluster, proposal: Proposal, pace: Pace, schedule: Schedule) -> Run:
+    limits_copies = proposal.cluster.feature_level >= MOVE_RATE_FEATURE_LEVEL
+    if pace.rate_bytes and not limits_copies:
+        cluster.warn(
+            "Until `streamctl cluster upgrade` has run, --rate limits only how soon the next move starts."
+        )
+    elif (
+        pace.is_given and proposal.begun and proposal.cluster.supported_feature_level < DEFAULTS_FEATURE_LEVEL
+    ):
+        cluster.warn("Until all coordinators are upgraded, the moves in progress may keep their rates.")
+    return Run(cluster, schedule, limits_copies=limits_copies, changes_rates=pace.is_given and limits_copies)
+
+
+class Run:
+    """One run of a schedule. Without `limits_copies`, the brokers get no rate limit for each copy.
+
+    With `changes_rates`, the moves that were already in progress get the schedule's rate.
+    """
+
+    def __init__(
+        self, cluster: Cluster, schedule: Schedule, *, limits_copies: bool, changes_rates: bool = False
+    ) -> None:
+        self._changes_rates = changes_rates
         self._cluster = cluster
         self._schedule = schedule
         self._limits_copies = limits_copies
@@ -51,8 +96,6 @@ class Run:
             began_s, failure = self._now_s(), None
             try:
                 await self._poll()
-            except MoveTakenOverError as error:
-                raise CommandError(f"the rebalance has stopped, because {error}") from None
             except StreamkeepError as error:
                 if not error.retriable:
                     raise
@@ -73,7 +116,8 @@ class Run:
         disks = await disk_trouble(self._cluster, self._schedule.awaited_brokers(self._partitions))
         return self._schedule.why_stalled(self._partitions) + disks
 
-    async def _poll(self) -> None:
+    async def refresh(self) -> tuple[list[Key], set[int]]:
+        """Read the cluster's state. Return the partitions whose moves have ended, and the live brokers."""
         admin, schedule = self._cluster.admin, self._schedule
         described, topics = await asyncio.gather(
             admin.describe_cluster(), admin.describe_topics(schedule.topics)
@@ -89,7 +133,16 @@ class Run:
             (topic.name, each.partition): each for topic in topics for each in topic.partitions
         }
         ended = schedule.finish(self._partitions)
-        live = {each.broker_id for each in described.brokers if not each.fenced}
+        if self._changes_rates:
+            for rate_bytes, keys in _by_rate(schedule.inherited_rates(self._partitions)).items():
+                targets = {key: target_replicas(self._partitions[key]) for key in keys}
+                (await admin.reassign_partitions(targets, rate_bytes=rate_bytes)).outcomes.values_or_raise()
+            self._changes_rates = False
+        return ended, {each.broker_id for each in described.brokers if not each.fenced}
+
+    async def _poll(self) -> None:
+        admin, schedule = self._cluster.admin, self._schedule
+        ended, live = await self.refresh()
         await self._start(schedule.choose(self._partitions, live, self._now_s()))
         # An election that fails is repeated by the coordinator's own balancing of leaders.
         if unled := [
@@ -100,24 +153,30 @@ class Run:
             await self._measure()
 
     async def _start(self, moves: Sequence[Move]) -> None:
-        rate_of = self._schedule.rate_of
-        unstarted = {each.key: each for each in moves}
         try:
-            for rate_bytes, alike in groupby(sorted(moves, key=rate_of), key=rate_of):
-                targets = {each.key: each.target for each in alike}
-                outcomes = await self._cluster.admin.reassign_partitions(
-                    targets, rate_bytes=rate_bytes if self._limits_copies else 0
-                )
-                errors = {
-                    (e.topic, e.partition): from_proto(e.error) for e in outcomes if e.HasField("error")
-                }
-                for key in targets:
-                    move = unstarted.pop(key)
-                    if key in errors:
-                        self._refused(move, errors[key])
-        finally:
-            for move in unstarted.values():
+            refused = await self.reassign(moves)
+        except StreamkeepError:
+            for move in moves:  # The next poll finds those that have started.
                 self._schedule.put_back(move, "the coordinator did not respond")
+            raise
+        for move in moves:
+            if move.key in refused:
+                self._refused(move, from_proto(refused[move.key].error))
+
+    async def reassign(self, moves: Sequence[Move]) -> dict[Key, ReassignmentOutcome]:
+        """Start the moves, and return the outcomes of those that the coordinator refuses."""
+        by_key = {each.key: each for each in moves}
+        rates = {each.key: self._schedule.rate_of(each) if self._limits_copies else 0 for each in moves}
+        refused: dict[Key, ReassignmentOutcome] = {}
+        for rate_bytes, keys in _by_rate(rates).items():
+            alike = [by_key[key] for key in keys]
+            outcomes = await self._cluster.admin.reassign_partitions(
+                {each.key: each.target for each in alike},
+                directory_ids={it.key: [it.directories.get(each, b"") for each in it.target] for it in alike},
+                rate_bytes=rate_bytes or None,
+            )
+            refused |= {(each.topic, each.partition): each for each in outcomes if each.HasField("error")}
+        return refused
 
     def _refused(self, move: Move, error: StreamkeepError) -> None:
         """Try again later, if the reason may be a broker that has just failed or a topic that was deleted."""
@@ -134,3 +193,11 @@ class Run:
         self._measured_s = self._now_s()
         if left_bytes < self._least_left_bytes:
             self._least_left_bytes, self._progress_s = left_bytes, self._now_s()
+
+
+def _by_rate(rates: Mapping[Key, int]) -> dict[int, list[Key]]:
+    """Group the moves by their rate, because one request has one rate."""
+    groups: dict[int, list[Key]] = {}
+    for key, rate_bytes in rates.items():
+        groups.setdefault(rate_bytes, []).append(key)
+    return groups

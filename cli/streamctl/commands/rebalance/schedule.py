@@ -7,25 +7,29 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 
 from streamctl.commands.rebalance.planner import Move
+from streamctl.commands.rebalance.room import Key
+from streamctl.errors import CommandError
 from streamctl.reports.balance import target_replicas
 from streamctl.text import brokers_text
 from streamkeep_common.balance import Replicas
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 
-Key = tuple[str, int]
-
 LOOK_AHEAD = 100
 """How many waiting moves are considered at a time. Those that copy nothing all start together."""
 
 
-class MoveTakenOverError(Exception):
+class MoveTakenOverError(CommandError):
     """Someone else has cancelled or changed a move of the plan, so the rest of the plan must not run."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the rebalance has stopped, because {reason}")
 
 
 class Schedule:
     """Starts `at_once` copying moves at a time, and `rate_bytes` per second of them (0 for no limit).
 
-    A move starts only while it can complete: its new brokers are up, and the replicas that stay are in sync.
+    A move starts only while it can complete: its new brokers are up, and the replicas that stay are in sync,
+    unless those that leave have no records to lose.
     `begun` has the targets of the moves that were already in progress. They take up places too.
     """
 
@@ -38,7 +42,7 @@ class Schedule:
         """The moves that have started, each with its partition's epoch before that."""
         self._at_once = at_once
         self._rate_bytes = rate_bytes
-        self._places = min(at_once, sum(bool(each.copies) for each in moves))
+        self._places = max(min(at_once, len(begun) + sum(bool(each.copies) for each in moves)), len(begun))
         self._paid_until_s = float("-inf")
         self._obstacle = ""
         self.is_paced = False
@@ -60,9 +64,15 @@ class Schedule:
 
     def rate_of(self, move: Move) -> int:
         """Return the limit for each copy of a move, so that all copies together stay within the rate."""
-        if not (self._rate_bytes and move.copies):
-            return 0
-        return max(self._rate_bytes // (self._places * len(move.copies)), 1)
+        return self._share(len(move.copies))
+
+    def inherited_rates(self, partitions: Mapping[Key, PartitionInfo]) -> dict[Key, int]:
+        """Return the limit for each copy of the moves that were already in progress, and still copy."""
+        adding = {key: len(partitions[key].adding_replicas) for key in self._inherited}
+        return {key: self._share(copies) for key, copies in adding.items() if copies}
+
+    def _share(self, copies: int) -> int:
+        return max(self._rate_bytes // (self._places * copies), 1) if self._rate_bytes and copies else 0
 
     def finish(self, partitions: Mapping[Key, PartitionInfo]) -> list[Key]:
         """Forget the moves that have ended, and return their partitions. A deleted one needs no move."""
@@ -135,7 +145,8 @@ class Schedule:
             return ""
         if not found.leader:
             return f"{name} has no leader"
-        missing = [each for each in move.target if each not in (live if each in move.copies else found.isr)]
+        needed = move.copies if {*found.isr, *found.elr}.isdisjoint(move.removed) else move.target
+        missing = [each for each in needed if each not in (live if each in move.copies else found.isr)]
         return f"{name} is waiting for {brokers_text(missing)}" if missing else ""
 
     def awaited_brokers(self, partitions: Mapping[Key, PartitionInfo]) -> set[int]:

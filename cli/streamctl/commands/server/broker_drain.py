@@ -6,6 +6,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.rebalance.options import (
+    FEW_AT_ONCE,
+    MOST_AT_ONCE,
+    Pace,
+    at_once_option,
+    total_rate_option,
+)
 from streamctl.commands.server.broker_show import broker_argument
 from streamctl.contexts.danger import confirm_change
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
@@ -23,63 +30,83 @@ _wait = click.option(
 )
 
 
+_at_once = at_once_option(f"{MOST_AT_ONCE}, or {FEW_AT_ONCE} with a rate")
+
+
 @click.command()
 @broker_argument
 @_wait
+@_at_once
+@total_rate_option("none")
 @dry_run_option
 @cluster_options
 @pass_invocation
-def drain(invocation: Invocation, /, *, number: int, wait: bool, dry_run: bool) -> None:
+def drain(
+    invocation: Invocation,
+    /,
+    *,
+    number: int,
+    wait: bool,
+    at_once: int | None,
+    rate_bytes: int | None,
+    dry_run: bool,
+) -> None:
     """Move all replicas off a broker, and assign it no new ones until `undrain`.
+
+    It changes nothing if the other brokers have no room. After Ctrl-C, run it again to resume, with another
+    --rate if you like.
 
     \b
     streamctl broker drain 3 --dry-run     what would be copied, and how much
-    streamctl broker drain 3
+    streamctl broker drain 3 --rate 20MiB
     """
     from streamctl.connection import ask
 
-    async def work(cluster: Cluster) -> None:
-        if dry_run:
-            await _plan(invocation, cluster, number)
-        else:
-            await _drain(invocation, cluster, number, wait=wait)
-
-    ask(invocation, work)
+    if at_once and not wait:
+        raise click.UsageError("--no-wait starts all moves at once, so it cannot be used with --at-once")
+    pace = _pace(at_once, rate_bytes)
+    ask(invocation, lambda cluster: _drain(invocation, cluster, number, pace, wait=wait, dry_run=dry_run))
 
 
-async def _plan(invocation: Invocation, cluster: Cluster, number: int) -> None:
-    from streamctl.commands.partition.planned import check_plan, show_plan, warn_if_truncated
-    from streamctl.commands.server.draining import draining_plan, find_broker
-    from streamkeep_common.limits import MAX_MOVES_PER_REQUEST
-
-    broker = await find_broker(cluster, number)
-    moves = await draining_plan(cluster, number)
-    show_plan(invocation, moves, is_dry=True)
-    warn_if_truncated(moves)
-    if len(moves) < min(broker.replicas, MAX_MOVES_PER_REQUEST):
-        note(f"Broker {number} has {counted(broker.replicas, 'replica')}; the rest are already being moved.")
-    check_plan(moves, only_final=True)
+def _pace(at_once: int | None, rate_bytes: int | None) -> Pace:
+    """Moves share a rate equally, so with many of them at once, the last large ones would crawl."""
+    return Pace(
+        at_once or (FEW_AT_ONCE if rate_bytes else MOST_AT_ONCE), rate_bytes or 0, rate_bytes is not None
+    )
 
 
-async def _drain(invocation: Invocation, cluster: Cluster, number: int, *, wait: bool) -> None:
-    from streamctl.commands.partition.planned import check_plan, plan_summary, warn_if_truncated
-    from streamctl.commands.server.draining import begin_draining, draining_plan, find_broker, until_drained
+async def _drain(
+    invocation: Invocation, cluster: Cluster, number: int, pace: Pace, *, wait: bool, dry_run: bool
+) -> None:
+    from streamctl.commands.partition.planned import check_plan, plan_summary, show_plan
+    from streamctl.commands.rebalance.proposal import propose
+    from streamctl.commands.rebalance.running import start_all
+    from streamctl.commands.server.draining import find_broker, start_hidden_moves, until_drained
 
     await find_broker(cluster, number)
-    moves = await draining_plan(cluster, number)
-    check_plan(moves, only_final=True)
+    proposal = await propose(cluster, draining=number)
+    moves = proposal.planned_moves()
+    if dry_run:
+        show_plan(invocation, moves, is_dry=True)
+    for warning in proposal.warnings():
+        note(warning)
+    if proposal.begun:
+        note(f"Already being moved: {counted(len(proposal.begun), 'partition')}.")
+    proposal.check(pace.at_once if wait else len(proposal.partitions))
+    if dry_run:
+        return
     await cluster.admin.drain_broker(number)
     note(f"Broker {number} gets no new replicas.")
     if not wait:
-        moves = await begin_draining(cluster, number)
+        moves = await start_all(cluster, proposal, pace)
+        await start_hidden_moves(cluster, number, proposal)
     if invocation.is_data:
         emit(invocation, [move.fields() for move in moves])
     note(plan_summary(moves, is_dry=False))
     if not wait:
         check_plan(moves)  # without --wait, failed moves are not retried
         return
-    warn_if_truncated(moves)
-    await until_drained(cluster, number, stall_timeout_s=invocation.stall_timeout_s)
+    await until_drained(cluster, number, proposal, pace, stall_timeout_s=invocation.stall_timeout_s)
     note(f"Broker {number} is empty.")
 
 
@@ -103,11 +130,22 @@ def undrain(invocation: Invocation, /, *, number: int, dry_run: bool) -> None:
 
 @click.command()
 @broker_argument
+@_at_once
+@total_rate_option("none")
 @yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
-def decommission(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) -> None:
+def decommission(
+    invocation: Invocation,
+    /,
+    *,
+    number: int,
+    at_once: int | None,
+    rate_bytes: int | None,
+    yes: bool,
+    dry_run: bool,
+) -> None:
     """Remove a broker permanently: drain it, wait for it to stop, and unregister it.
 
     Stop the broker's process when the command reports that it is empty. If the command is interrupted, run it
@@ -116,11 +154,9 @@ def decommission(invocation: Invocation, /, *, number: int, yes: bool, dry_run: 
     from streamctl.connection import ask
 
     async def work(cluster: Cluster) -> None:
-        if dry_run:
-            await _plan(invocation, cluster, number)
-            return
-        await _drain(invocation, cluster, number, wait=True)
-        await _unregister(invocation, cluster, number)
+        await _drain(invocation, cluster, number, _pace(at_once, rate_bytes), wait=True, dry_run=dry_run)
+        if not dry_run:
+            await _unregister(invocation, cluster, number)
 
     if not dry_run:
         confirm_change(invocation, f"Drain broker {number} and remove it from the cluster?", yes=yes)

@@ -1,23 +1,26 @@
-"""Drains a broker by moving its replicas to other brokers until none is left."""
+"""Drains a broker: a rebalance that marks one broker, and moves only its replicas."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from streamctl.commands.partition.moves import POLL_S, pause_after_poll
-from streamctl.commands.partition.planned import PlannedMove, all_outcomes, planned
+from streamctl.commands.partition.planned import all_outcomes, check_plan, planned
+from streamctl.commands.rebalance.proposal import Proposal, propose
+from streamctl.commands.rebalance.running import carry_out
+from streamctl.commands.rebalance.schedule import MoveTakenOverError
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.moves import moves_in_progress
 from streamctl.stalls import Stall
 from streamctl.text import counted
 from streamctl.ui.output import note
-from streamctl.ui.progress import progress_bar
-from streamkeep_common.errors import from_proto
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, ReassignmentOutcome
+    from streamctl.commands.rebalance.options import Pace
+    from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
 
 
 async def find_broker(cluster: Cluster, broker_id: int) -> BrokerInfo:
@@ -30,25 +33,38 @@ async def find_broker(cluster: Cluster, broker_id: int) -> BrokerInfo:
     raise CommandError(f"there is no broker {broker_id}; registered brokers: {ids}", ExitCode.NOT_FOUND)
 
 
-async def draining_plan(cluster: Cluster, broker_id: int) -> list[PlannedMove]:
-    """Return the replica moves that would empty the broker, limited to the first 1000 partitions."""
-    return await planned(cluster, await cluster.admin.empty_broker(broker_id, validate_only=True))
+async def until_drained(
+    cluster: Cluster, broker_id: int, proposal: Proposal, pace: Pace, *, stall_timeout_s: float
+) -> None:
+    """Carry out the plan, and plan again until the broker is empty, because the cluster may change meanwhile.
 
-
-async def begin_draining(cluster: Cluster, broker_id: int) -> list[PlannedMove]:
-    """Start moving all of the broker's replicas to other brokers."""
-    outcomes = await all_outcomes(lambda: cluster.admin.empty_broker(broker_id), validate_only=False)
-    return await planned(cluster, outcomes)
-
-
-async def until_drained(cluster: Cluster, broker_id: int, *, stall_timeout_s: float) -> None:
-    """Move replicas off the broker until it has none. On Ctrl-C, tell the user that started moves continue.
-
-    Raises CommandError if a replica has no destination, or if nothing moves for `stall_timeout_s`. Moves that
-    have started continue.
+    Raises CommandError if a replica has no destination or no room, or if nothing moves for `stall_timeout_s`.
+    Moves that have started continue.
     """
+    stall = Stall(stall_timeout_s)
     try:
-        await _empty(cluster, broker_id, stall_timeout_s=stall_timeout_s)
+        while True:
+            began_s = asyncio.get_running_loop().time()
+            with suppress(MoveTakenOverError):
+                await carry_out(cluster, proposal, pace, stall_timeout_s=stall_timeout_s)
+            broker = await find_broker(cluster, broker_id)
+            if not broker.replicas:
+                return
+            if not broker.draining:
+                raise CommandError(f"the drain has stopped, because broker {broker_id} was undrained")
+            await start_hidden_moves(cluster, broker_id, proposal)
+            if stall.is_over(
+                broker.replicas, sum(it.copied_bytes for it in await moves_in_progress(cluster))
+            ):
+                raise CommandError(
+                    f"broker {broker_id} still has {counted(broker.replicas, 'replica')}, and nothing was "
+                    f"moved for {stall_timeout_s:.0f} s; `streamctl partition reassignments` shows the moves "
+                    "in progress",
+                    ExitCode.UNAVAILABLE,
+                )
+            await pause_after_poll(began_s)
+            proposal = await propose(cluster, draining=broker_id)
+            proposal.check(pace.at_once)
     except asyncio.CancelledError:
         note(
             f"Broker {broker_id} still gets no new replicas, and moves in progress continue. Run "
@@ -58,39 +74,11 @@ async def until_drained(cluster: Cluster, broker_id: int, *, stall_timeout_s: fl
         raise
 
 
-async def _empty(cluster: Cluster, broker_id: int, *, stall_timeout_s: float) -> None:
-    stall = Stall(stall_timeout_s)
-    left = (await find_broker(cluster, broker_id)).replicas
-    with progress_bar("replicas moved away", left) as advance:
-        while True:
-            began_s = asyncio.get_running_loop().time()
-            _check(broker_id, await cluster.admin.empty_broker(broker_id))
-            moves = await moves_in_progress(cluster)
-            now = (await find_broker(cluster, broker_id)).replicas
-            advance(max(left - now, 0))
-            left = min(left, now)
-            if not now:
-                return
-            if stall.is_over(now, sum(each.copied_bytes for each in moves)):
-                raise CommandError(
-                    f"broker {broker_id} still has {counted(now, 'replica')}, and nothing was "
-                    f"moved for {stall_timeout_s:.0f} s; `streamctl partition reassignments` "
-                    "shows the moves in progress",
-                    ExitCode.UNAVAILABLE,
-                )
-            await pause_after_poll(began_s)
-
-
-def _check(broker_id: int, outcomes: list[ReassignmentOutcome]) -> None:
-    """Raise CommandError if a replica cannot be moved off the broker.
-
-    Retriable errors are ignored, such as the one for a partition that is already being reassigned.
-    """
-    for outcome in outcomes:
-        if outcome.HasField("error") and not (error := from_proto(outcome.error)).retriable:
-            raise CommandError(
-                f"broker {broker_id} cannot be emptied; {outcome.topic}:{outcome.partition}: {error}"
-            )
+async def start_hidden_moves(cluster: Cluster, broker_id: int, proposal: Proposal) -> None:
+    """Let the coordinator move the replicas of topics that the user may not describe, and so cannot plan."""
+    if proposal.hidden:
+        outcomes = await all_outcomes(lambda: cluster.admin.empty_broker(broker_id), validate_only=False)
+        check_plan(await planned(cluster, outcomes), only_final=True)
 
 
 async def until_fenced(cluster: Cluster, broker_id: int, *, timeout_s: float) -> None:

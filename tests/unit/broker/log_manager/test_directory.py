@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from streamkeep_broker.log.directories.directory import GIB, LogDirectory, default_min_free_bytes
+from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_common.errors import DiskFullError, DiskStalledError, StorageFailedError
+from streamkeep_common.limits import GIB, default_min_free_bytes
 from streamkeep_common.seams import FileSystemSpace
 from streamkeep_proto.v1 import broker_pb2
 

@@ -8,13 +8,12 @@ import pytest
 
 from streamctl.errors import ExitCode
 from streamkeep_common.errors import (
-    InvalidReplicaAssignmentError,
     ReassignmentInProgressError,
     UnavailableError,
 )
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST
 from streamkeep_proto.v1.broker_pb2 import ONLINE, READ_ONLY, LogDir
-from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
+from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo
 from tests.unit.cli.fake_admin import FakeAdmin, fake_cluster, held, outcome, streamctl
 
 
@@ -85,79 +84,78 @@ def test_a_broker_that_does_not_exist_is_exit_3(admin: FakeAdmin, verb: str) -> 
     assert not [each for each in admin.asked if each[0] != "empty"]
 
 
-def test_a_dry_drain_shows_the_plan_and_changes_nothing(admin: FakeAdmin) -> None:
-    admin.outcomes = [[outcome(before=[1], after=[2], copies=[2])]]
+def holding(admin: FakeAdmin, *replicas: list[int]) -> FakeAdmin:
+    """Give the topic `t` these partitions, whose moves complete as soon as they start."""
+    admin.dirs = [LogDir(state=ONLINE)]
+    admin.topics["t"] = [
+        PartitionInfo(partition=at, leader=each[0], replicas=each, isr=each)
+        for at, each in enumerate(replicas)
+    ]
+    record = admin.reassign_partitions
+
+    async def reassign(targets, **options):
+        outcomes = await record(targets, **options)
+        for (_, at), target in targets.items():
+            admin.topics["t"][at] = PartitionInfo(partition=at, leader=target[0], replicas=target, isr=target)
+        admin.brokers = [[broker(1, fenced=admin.brokers[0][0].fenced), broker(2)]]
+        return outcomes
+
+    admin.reassign_partitions = reassign
+    return admin
+
+
+def test_a_dry_drain_shows_the_whole_plan_and_changes_nothing(admin: FakeAdmin) -> None:
+    holding(admin, *[[1]] * (MAX_MOVES_PER_REQUEST + 1))
     result = streamctl("broker", "drain", "1", "--dry-run")
-    assert result.exit_code == 0 and "Would move 1 partition" in result.stderr
-    assert "the rest are already being moved" in result.stderr
-    assert admin.asked == [("empty", 1, True)]
+    assert result.exit_code == 0 and f"Would move {MAX_MOVES_PER_REQUEST + 1} partitions" in result.stderr
+    assert admin.asked == []
 
 
 def test_a_drain_marks_the_broker_moves_all_and_waits(admin: FakeAdmin) -> None:
-    admin.outcomes = [[outcome()], [outcome()], []]
-    admin.brokers = [[broker(1, replicas=2)], [broker(1, replicas=2)], [broker(1, replicas=1)], [broker(1)]]
+    holding(admin, [1], [2])
     result = streamctl("broker", "drain", "1")
     assert result.exit_code == 0 and "Broker 1 is empty." in result.stderr
-    assert admin.asked[:3] == [("empty", 1, True), ("drain", 1, True, False), ("empty", 1, False)]
+    assert [each[:2] for each in admin.asked] == [("drain", 1), ("reassign", {("t", 0): (2,)})]
 
 
-def test_a_drain_without_waiting_begins_the_moves(admin: FakeAdmin) -> None:
-    assert streamctl("broker", "drain", "1", "--no-wait").exit_code == 0
-    assert [each[0] for each in admin.asked] == ["empty", "drain", "empty"]
-
-
-def test_a_drain_without_waiting_begins_all_moves_of_a_full_broker(admin: FakeAdmin) -> None:
-    first = [outcome(partition=number) for number in range(MAX_MOVES_PER_REQUEST)]
-    admin.outcomes = [first, first, [outcome(partition=MAX_MOVES_PER_REQUEST)]]
-    result = streamctl("broker", "drain", "1", "--no-wait")
-    assert result.exit_code == 0 and f"Moving {MAX_MOVES_PER_REQUEST + 1} partitions" in result.stderr
-    assert [each[0] for each in admin.asked] == ["empty", "drain", "empty", "empty"]
-
-
-def test_a_drain_without_waiting_tells_what_it_could_not_begin(admin: FakeAdmin) -> None:
-    moving = outcome(partition=1, error=ReassignmentInProgressError("moving"))
-    admin.outcomes = [[outcome(), moving]]
+def test_a_drain_without_waiting_begins_all_moves_and_tells_what_it_could_not(admin: FakeAdmin) -> None:
+    holding(admin, *[[1]] * 200).outcomes = [
+        [outcome(partition=1, error=ReassignmentInProgressError("moving"))]
+    ]
     result = streamctl("broker", "drain", "1", "--no-wait")
     assert result.exit_code == ExitCode.FAILED
-    assert "1 of 2 partitions cannot be moved; t:1: moving" in result.stderr
+    assert "1 of 200 partitions cannot be moved; t:1: moving" in result.stderr
+    assert len(admin.asked[-1][1]) == 200
 
 
-def test_a_dry_drain_that_shows_as_much_as_one_request_plans_says_that_more_may_follow(
-    admin: FakeAdmin,
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_a_broker_whose_replicas_have_nowhere_to_go_is_not_drained(
+    admin: FakeAdmin, options: list[str]
 ) -> None:
-    admin.outcomes = [[outcome(partition=number) for number in range(MAX_MOVES_PER_REQUEST)]]
-    assert "more may follow" in streamctl("broker", "drain", "1", "--dry-run").stderr
-    admin.outcomes[0].pop()
-    assert "more may follow" not in streamctl("broker", "drain", "1", "--dry-run").stderr
+    holding(admin, [1], [1, 2])
+    result = streamctl("broker", "drain", "1", *options)
+    assert result.exit_code == ExitCode.FAILED
+    assert "1 of 2 partitions cannot be moved; t:1: no other live broker" in result.stderr
+    assert admin.asked == []
 
 
-def test_a_dry_drain_fails_where_the_drain_does_and_counts_the_same(admin: FakeAdmin) -> None:
-    moving = outcome(partition=1, error=ReassignmentInProgressError("moving"))
-    admin.outcomes = [[outcome(), moving]]
-    assert streamctl("broker", "drain", "1", "--dry-run").exit_code == 0
-    admin.outcomes = [[outcome(), moving, outcome(partition=2, error=InvalidReplicaAssignmentError("full"))]]
-    for arguments in (["--dry-run"], []):
-        result = streamctl("broker", "drain", "1", *arguments)
-        assert result.exit_code == ExitCode.FAILED
-        assert "1 of 3 partitions cannot be moved; t:2: full" in result.stderr
-
-
-def test_a_broker_whose_replicas_have_nowhere_to_go_is_not_drained(admin: FakeAdmin) -> None:
-    admin.outcomes = [[outcome(error=InvalidReplicaAssignmentError("no room"))]]
+def test_the_coordinator_moves_the_replicas_that_the_user_may_not_describe(admin: FakeAdmin) -> None:
+    admin.hidden_partitions = 2
+    admin.brokers = [[broker(1, replicas=2, draining=True)]] * 4 + [[broker(1)]]
     result = streamctl("broker", "drain", "1")
-    assert result.exit_code == ExitCode.FAILED and "no room" in result.stderr
-    assert admin.asked == [("empty", 1, True)]
-
-
-def test_a_drain_waits_for_moves_of_others(admin: FakeAdmin) -> None:
-    admin.outcomes = [[outcome(error=ReassignmentInProgressError("moving"))], []]
-    admin.brokers = [[broker(1, replicas=2)], [broker(1, replicas=2)], [broker(1)]]
-    assert streamctl("broker", "drain", "1").exit_code == 0
+    assert result.exit_code == 0 and "their room is not checked" in result.stderr
+    assert ("empty", 1, False) in admin.asked
 
 
 def test_a_drain_gives_up_on_a_standstill(admin: FakeAdmin) -> None:
+    admin.brokers = [[broker(1, replicas=2, draining=True)]]
     result = streamctl("broker", "drain", "1", "--timeout", "0.1")
     assert result.exit_code == ExitCode.UNAVAILABLE and "still has 2 replicas" in result.stderr
+
+
+def test_a_drain_stops_when_its_broker_is_undrained(admin: FakeAdmin) -> None:
+    result = streamctl("broker", "drain", "1")
+    assert result.exit_code == ExitCode.FAILED and "was undrained" in result.stderr
 
 
 def test_an_undrained_broker_may_get_replicas_again(admin: FakeAdmin) -> None:
@@ -194,8 +192,7 @@ def test_a_broker_that_is_not_stopped_is_not_forgotten(admin: FakeAdmin) -> None
 def test_emptying_a_broker_prints_its_moves_as_json(
     admin: FakeAdmin, command: list[str], options: list[str], count: int
 ) -> None:
-    admin.outcomes = [[outcome()] * count]
-    admin.brokers = [[broker(1, fenced=True)]]
+    holding(admin, *[[1]] * count).brokers = [[broker(1, fenced=True), broker(2)]]
     result = streamctl("broker", *command, "1", *options, "-o", "json")
     assert result.exit_code == 0, result.stderr
     assert [move["topic"] for move in json.loads(result.stdout)] == ["t"] * count

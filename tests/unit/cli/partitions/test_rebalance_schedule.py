@@ -90,3 +90,15 @@ def test_the_plan_stops_when_someone_else_cancels_or_moves_one_of_its_partitions
     assert started(schedule, partitions) == [0]
     with pytest.raises(MoveTakenOverError):
         started(schedule, partitions | changed)
+
+
+def test_moves_that_were_already_running_get_their_share_of_the_rate():
+    schedule = Schedule(moves_to((1, 3)), {("u", 0): (1, 3)}, at_once=4, rate_bytes=100)
+    assert schedule.inherited_rates({("u", 0): copying()}) == {("u", 0): 50}
+
+
+def test_a_dead_replica_is_replaced_while_another_is_down_but_a_live_one_is_not():
+    partition = PartitionInfo(leader=1, replicas=[1, 2, 5], isr=[1])
+    moves = [Move(Partition("t", at, (1, 2, 5)), to) for at, to in enumerate([(1, 3, 5), (3, 2, 5)])]
+    schedule = Schedule(moves, {}, at_once=4, rate_bytes=0)
+    assert started(schedule, {("t", 0): partition, ("t", 1): partition}, live={1, 3}) == [0]
