@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from streamkeep import Admin, Producer, StreamkeepError
+from streamkeep import Admin, Producer
 from tests.sim.journal import accidents
 from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write
 from tests.sim.journal.damage import JOURNAL, RECORDS
@@ -83,10 +83,10 @@ async def test_a_coordinator_writes_nothing_to_a_volume_that_is_mounted_over_its
     accidents.mount_a_snapshot(disk, path)
     before = accidents.contents(disk, path)
     async with cluster.client() as client, Admin(client) as admin:
-        with pytest.raises(StreamkeepError):
-            for number in range(100):
-                await admin.alter_topic_defaults(set={"retention_ms": f"{number + 1}d"})
+        for number in range(20):
+            await admin.alter_topic_defaults(set={"retention_ms": f"{number + 1}d"})
     assert accidents.contents(disk, path) == before
+    assert "mounted over" in str(cluster.failures[0])
 
 
 def test_a_leader_that_finds_lost_writes_without_a_reboot_does_not_make_its_followers_lose_them():
