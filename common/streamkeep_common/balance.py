@@ -2,7 +2,7 @@
 
 Placement, the rebalance planner, the health check and the coordinator's metrics share these rules, so a
 rebalance removes everything that is reported here. A partition is given as its replicas, preferred leader
-first. One that is being moved counts at its target.
+first. One that is being moved counts at its target. This module performs no I/O.
 """
 
 from __future__ import annotations

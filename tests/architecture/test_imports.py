@@ -4,11 +4,10 @@ import ast
 import re
 import subprocess
 import sys
-import tomllib
 
 import pytest
 
-from tests.support.source import ROOT, imported_names, modules
+from tests.support.source import imported_names, modules
 
 EXTRAS = {
     "click",
@@ -24,6 +23,16 @@ EXTRAS = {
     "grpc_reflection",
 }
 GRPC_HOME = "common/streamkeep_common/seams/real/"
+IMPURE = (
+    *(f"{name}." for name in ("asyncio", "grpc", "os", "socket", "threading", "time")),
+    "streamkeep_common.seams.",
+    "streamkeep_common.tasks.",
+)
+HARMLESS = {
+    "streamkeep_common.seams.Clock",  # only a type: the caller passes the clock
+    "streamkeep_common.seams.FileSystemSpace",
+    "streamkeep_common.seams.bucket.is_object_name",
+}
 
 
 def loaded_by(statement: str) -> set[str]:
@@ -68,15 +77,28 @@ def test_only_the_real_network_knows_grpc() -> None:
     assert [place for place in found if not place.startswith(GRPC_HOME)] == []
 
 
-def test_a_module_that_claims_to_perform_no_io_is_in_the_purity_contract() -> None:
-    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
-    (contract,) = (each for each in contracts if each["name"].startswith("Pure cores"))
-    checked = tuple(f"{name}." for name in contract["source_modules"])
-    pure = [
-        module.name.partition("/")[2].removesuffix("py").replace("/", ".")
-        for module in modules()
-        if not module.name.endswith("__init__.py")
-        and re.search(r"This\s+module\s+performs\s+no\s+I/O\.", ast.get_docstring(module.tree) or "")
+def pure_modules():
+    """Those whose docstring says "no I/O", and all of a package that says so of itself."""
+    said = {module.name: " ".join((ast.get_docstring(module.tree) or "").split()) for module in modules()}
+    packages = tuple(
+        name.removesuffix("__init__.py")
+        for name, text in said.items()
+        if "This package performs no I/O" in text
+    )
+    return [
+        each
+        for each in modules()
+        if each.name.startswith(packages) or re.search(r"[Nn]o I/O", said[each.name])
     ]
-    assert pure
-    assert [name for name in pure if not name.startswith(checked)] == []
+
+
+def test_a_module_that_claims_to_perform_no_io_imports_nothing_that_does() -> None:
+    pure = pure_modules()
+    assert any(module.name.endswith("raft/node.py") for module in pure)
+    found = [
+        f"{module.name}:{line} imports {name}"
+        for module in pure
+        for line, name in imported_names(module.tree)
+        if f"{name}.".startswith(IMPURE) and name not in HARMLESS
+    ]
+    assert found == []

@@ -2,7 +2,7 @@
 
 This module only keeps count, and the produce streams do the waiting. A stream charges its unanswered requests
 both to its own budget and to the broker's. It stops reading while either is exhausted, so the transport's
-flow control slows the client and memory stays bounded.
+flow control slows the client and memory stays bounded. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides what a leader uploads next, and which of its records have expired.
 
-This module does not wait, and changes nothing.
+This module performs no I/O, and changes nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Reports what `streamctl cluster rebalance` would repair: rack violations and an uneven cluster."""
+"""Reports what `streamctl cluster rebalance` would repair: rack violations and an uneven cluster.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Chooses the broker from which a partition is read: its leader, or a replica in the same rack (KIP-392).
 
 The leader knows which replicas are in sync, so it makes the choice. After any failure at a replica, the
-consumer falls back to the leader and waits before it asks for another redirect. This module does no I/O.
+consumer falls back to the leader and waits before it asks for another redirect.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The DSL with which a program declares its topology: streams, tables and windows.
 
-The classes are in one module because the methods of each return the others.
+The classes are in one module because the methods of each return the others. This module performs no I/O.
 """
 
 from __future__ import annotations

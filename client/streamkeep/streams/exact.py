@@ -1,4 +1,7 @@
-"""JSON with type tags, for storing values that plain JSON would change, such as a Counter or a tuple."""
+"""JSON with type tags, for storing values that plain JSON would change, such as a Counter or a tuple.
+
+This module performs no I/O.
+"""
 # The data is `PREFIX` and one JSON value, in which every array starts with a tag: `["Counter", "a", 2]`. A
 # user's class is tagged by the path of the field that declares it, so it can be renamed. An undeclared enum
 # or NamedTuple is tagged by its class name. Decoding never imports a module.

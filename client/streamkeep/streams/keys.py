@@ -4,6 +4,8 @@ Canonical JSON has no whitespace. Fields are in their declared order, and the me
 sorted. A whole number is written as 1.0 only where the type says `float`, a Decimal has no trailing zeros,
 and a time with an offset is in UTC. These bytes choose partitions and identify stored state, so the format
 must never change. `KeyVariants` handles the cases in which equal keys can still have different bytes.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Inspects the type that a user declared for a key, value or state, and lists the classes and fields within
-it. Each field is identified by its dotted path, such as `wallet.balance`.
+it. Each field is identified by its dotted path, such as `wallet.balance`. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,1 +1,4 @@
-"""Evaluates ACLs and quotas, without I/O. `streamkeep_common.access` applies the results to calls."""
+"""Evaluates ACLs and quotas. `streamkeep_common.access` applies the results to calls.
+
+This package performs no I/O.
+"""

@@ -1,7 +1,7 @@
 """The cluster image: the committed metadata as one immutable value, like Kafka's MetadataImage.
 
 Coordinators and brokers build the image from the same metadata records, so their images agree at every log
-index. This package has no clock and no I/O. It only applies changes that the active coordinator has decided,
+index. This package performs no I/O. It only applies changes that the active coordinator has decided,
 and reports each as a delta to which other components react.
 """
 

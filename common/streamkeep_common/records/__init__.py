@@ -1,8 +1,9 @@
 """Encodes, compresses, validates and decodes record batches.
 
 A batch stores its records in columns: one list of keys, one of values, and so on. A frame is a batch as
-stored in the log, with a fixed-size header. records.proto describes the format. This package only computes on
-bytes, with no file, network or clock.
+stored in the log, with a fixed-size header. records.proto describes the format.
+
+This package performs no I/O.
 """
 
 from streamkeep_common.records.check import check_produced_batch

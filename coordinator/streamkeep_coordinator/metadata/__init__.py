@@ -3,7 +3,7 @@
 A command is a function that takes the current metadata (an *image*), and returns the records to commit and a
 response. Nothing in this package waits, reads a clock or draws a random number. A command runs against the
 latest image, which may be uncommitted. Its response may be sent only after its records and all earlier ones
-are committed.
+are committed. This package performs no I/O.
 """
 
 from streamkeep_coordinator.metadata.decision import Command, Decision

@@ -1,8 +1,8 @@
 """A pure Raft core, following Ongaro's thesis (2014), with pre-vote, check-quorum, ReadIndex, learners and
 leadership transfer.
 
-Nothing in this package waits, reads a clock, owns a random source or does I/O. `node` explains how to drive
-it and where each rule is implemented.
+Nothing in this package waits, reads a clock or owns a random source. `node` explains how to drive
+it and where each rule is implemented. This package performs no I/O.
 """
 
 from streamkeep_coordinator.raft.config import HardState, RaftConfig

@@ -1,4 +1,4 @@
-"""Partition assignors, one per module, selected by name. This module performs no I/O."""
+"""Partition assignors, one per module, selected by name. This package performs no I/O."""
 
 from collections.abc import Callable, Mapping
 

@@ -1,4 +1,4 @@
 """Kafka's wire format: the codec, and one module of message declarations per family of APIs.
 
-This module performs no I/O.
+This package performs no I/O.
 """

@@ -1,4 +1,7 @@
-"""The demo's sample data: flight departures as JSON records, and their totals by carrier (airline)."""
+"""The demo's sample data: flight departures as JSON records, and their totals by carrier (airline).
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""An editable assignment of partitions to brokers, with the counts and costs that the planner needs."""
+"""An editable assignment of partitions to brokers, with the counts and costs that the planner needs.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

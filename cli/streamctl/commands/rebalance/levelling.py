@@ -2,7 +2,7 @@
 
 Racks may forbid a replica's move, and only a follower can take over as leader. If the busiest broker cannot
 give an item to an idle one, a chain of brokers may each pass one on. When no chain is left, the counts are as
-even as they can be.
+even as they can be. This module performs no I/O.
 """
 
 from __future__ import annotations

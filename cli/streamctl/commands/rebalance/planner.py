@@ -5,7 +5,7 @@ counts, leaders and bytes. Evening out leaders includes each topic's leaders, an
 broker's partitions fail over. No step undoes a more important one, and the steps repeat until none finds an
 improvement. A cluster that has carried out its plan therefore gets an empty one.
 
-A drain takes only the first step, for one broker.
+A drain takes only the first step, for one broker. This module performs no I/O.
 """
 
 from __future__ import annotations

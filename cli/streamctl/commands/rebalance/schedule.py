@@ -1,4 +1,7 @@
-"""Decides when each move of a rebalance starts, from what the cluster reports and the time."""
+"""Decides when each move of a rebalance starts, from what the cluster reports and the time.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

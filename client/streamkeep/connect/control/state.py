@@ -4,6 +4,8 @@ connector/<name>    Entry       written by `streamctl connect` only
 task/<id>/<n>       Assignment  written by the leading worker
 status/<id>/<n>     Report      written by the task's worker
 cleaned/<id>        true        written once the connector's offsets and external state are deleted
+
+This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The assignor keeps no state of its own: it compares the assignments in the control topic with the desired
 ones. A new leader can therefore continue where the previous one stopped. If the previous leader still writes
-an assignment, the next comparison corrects it.
+an assignment, the next comparison corrects it. This module performs no I/O.
 """
 
 from __future__ import annotations

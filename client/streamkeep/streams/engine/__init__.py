@@ -1,3 +1,3 @@
-"""Stream tasks and the operators that run their steps. They do no I/O: they take fetched batches and the
-current time, and return the records and offsets to commit.
+"""Stream tasks and the operators that run their steps. They take fetched batches and the current time, and
+return the records and offsets to commit. This package performs no I/O.
 """

@@ -1,1 +1,1 @@
-"""Turns the steps that a program declares into tasks and topics, without any I/O."""
+"""Turns the steps that a program declares into tasks and topics. This package performs no I/O."""
