@@ -160,6 +160,34 @@ async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_an
     check_incomplete_logs_are_not_passed_off_as_whole(orphan)
 
 
+async def test_an_orphaned_log_is_restored_with_the_records_that_it_had_only_in_the_bucket(tmp_path):
+    (bucket := tmp_path / "bucket").mkdir()
+    async with Cluster(tmp_path, brokers=1) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.enable_tier(bucket.as_uri())
+        settings = {"tier": "on", "tier_upload_ms": "1s", "local_retention_bytes": "0"}
+        await admin.create_topic("orders", partitions=1, settings=settings)
+        await write(cluster, b"uploaded")
+        async with asyncio.timeout(60):
+            while not (await admin.describe_tier()).partitions[0].local_start_offset:
+                await asyncio.sleep(0.1)
+        await admin.alter_topic_settings("orders", set={"tier_upload_ms": "1h"})
+        await write(cluster, b"local")
+        await stop(cluster)
+        [log] = cluster.data_dir(1).glob("orders-0.*")
+        orphan = shutil.copytree(log, tmp_path / f"{log.name}.1.orphaned")
+        for name in ("0" * 20 + ".log", "0" * 20 + ".index"):  # as the next check of the retention would
+            (orphan / name).unlink(missing_ok=True)
+        await start(cluster)
+        await admin.create_topic("again", partitions=1)
+        bucket.rename(away := tmp_path / "away")
+        bucket.mkdir()
+        code, printed = await ask(cluster, "log", "restore", orphan, "again")
+        assert code == 1 and "--local-only" in printed, printed
+        away.rename(bucket)
+        code, printed = await ask(cluster, "log", "restore", orphan, "again")
+        assert code == 0 and "Appended 2 records" in printed, printed
+
+
 def check_incomplete_logs_are_not_passed_off_as_whole(directory):
     [segment] = directory.glob("*.log")
     first_marker = list(read_segment(RealDisk(), segment))[2].position

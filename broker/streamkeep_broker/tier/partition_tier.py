@@ -166,7 +166,7 @@ class PartitionTier:
         """Raise a retriable error if the bucket may yet replace the end of the log."""
         if not self.is_settled:
             raise LeaderNotAvailableError(
-                f"{self.log.name} takes no records: {self.recovery_problem}",
+                f"{self.log.name} cannot be changed: {self.recovery_problem}",
                 advice="See `streamctl tier status`.",
             )
 
@@ -268,6 +268,7 @@ class PartitionTier:
     # --- deleting ---
 
     def check_may_delete(self) -> None:
+        self.check_may_write()
         if self.is_leased and (self.is_on or self.serves):
             raise backup_in_progress(self.log.name)
 

@@ -46,7 +46,7 @@ async def survey(tier: PartitionTier, store: Store, *, is_deep: bool, now_ms: in
     try:
         loaded = await load_manifest(store.get, tier.remote.key(pointer.manifest))
     except DamagedObjectError:
-        is_needed = tier.serves and pointer.released_offset > pointer.start_offset < local_start
+        is_needed = tier.serves and max(local_start, pointer.released_offset) > pointer.start_offset
         names = salvage.candidates(sizes, pointer) if is_needed else []
         intact, is_damaged = salvage.salvaged(await _examine(tier, store, names, now_ms), pointer), True
     else:

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.backup import bucket_options, open_bucket_at
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation
 from streamctl.reports.table import Table
@@ -21,6 +24,7 @@ if TYPE_CHECKING:
     from streamkeep import Producer, TopicPartition
     from streamkeep_broker.log.directories.salvage import Salvage
     from streamkeep_common.records.decode import RecordColumns
+    from streamkeep_common.seams.bucket import BucketOpener
     from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 RECORDS_AT_ONCE = 2_000
@@ -37,6 +41,8 @@ class _Copy:
     is_dry: bool
     is_forced: bool
     journal: Path | None
+    opener: BucketOpener | None
+    """Opens the bucket in which a tiered log continues, unless that is left out."""
     records: int = 0
 
 
@@ -65,6 +71,10 @@ class _Copy:
     is_flag=True,
     help="Append although the partition has other records, or its retention would delete these.",
 )
+@click.option(
+    "--local-only", is_flag=True, help="Leave out the records that a tiered log has only in its bucket."
+)
+@bucket_options
 @dry_run_option
 @cluster_options
 @pass_invocation
@@ -78,6 +88,9 @@ def restore(
     from_offset: int,
     journal: Path | None,
     force: bool,
+    local_only: bool,
+    tier_options: str,
+    tier_credentials: str,
     dry_run: bool,
 ) -> None:
     """Append the records of a partition's DIRECTORY, such as an orphaned log, to TOPIC.
@@ -85,6 +98,7 @@ def restore(
     Records keep their order, keys, headers and timestamps, and get new offsets. Deleted records and those of
     aborted and unfinished transactions are left out. The directory is not modified. The command refuses if
     the partition already has records beyond --from-offset, or if its retention would delete restored ones.
+    A tiered log's earlier records are first downloaded from its bucket, into the temporary directory.
 
     \b
     streamctl log restore /var/lib/streamkeep/orders-3.*.orphaned orders --dry-run
@@ -93,8 +107,12 @@ def restore(
     from streamctl.connection import ask
 
     number = _number_of(directory) if partition is None else partition
-    copy = _Copy(topic, number, from_offset, dry_run, force, journal and journal.resolve())
-    log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.resolve(), copy))
+    opener = (
+        None if local_only else partial(open_bucket_at, options=tier_options, credentials=tier_credentials)
+    )
+    copy = _Copy(topic, number, from_offset, dry_run, force, journal and journal.resolve(), opener)
+    with TemporaryDirectory(prefix="streamctl-") as scratch:
+        log = ask(invocation, lambda it: _run(invocation, it, directory.resolve(), copy, Path(scratch)))
     _show(invocation, log, copy)
 
 
@@ -133,7 +151,10 @@ def _number_of(directory: Path) -> int:
     return parsed.partition
 
 
-async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: _Copy) -> Salvage:
+async def _run(
+    invocation: Invocation, cluster: Cluster, directory: Path, copy: _Copy, scratch: Path
+) -> Salvage:
+    from streamctl.commands.log_restore_tier import add_tiered_part
     from streamkeep import Producer
     from streamkeep_broker.log.directories.salvage import JournalSalvage, Salvage
     from streamkeep_common.seams.real.disk import RealDisk
@@ -150,6 +171,10 @@ async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: 
         log = JournalSalvage(disk, directory, copy.journal) if copy.journal else Salvage(disk, directory)
     except ValueError as error:
         raise CommandError(str(error)) from None
+    if copy.opener is not None and not copy.journal:
+        await add_tiered_part(
+            cluster, log, directory, from_offset=copy.next_offset, opener=copy.opener, scratch=scratch
+        )
     await _check_destination(cluster, found, log, copy)
     timeout_ms = round(invocation.stall_timeout_s * 1_000)
     try:

@@ -360,11 +360,11 @@ class Backup:
             name = by_token.pop(name.parent, None)
         return pieces + later_pieces(partition, folder, newest_first[::-1], point)
 
-    async def absences(self, partition: TopicPartition, pieces: list[Piece]) -> list[str]:
-        """Return a message for each piece whose object is missing or has the wrong size."""
+    async def absences(self, partition: TopicPartition, pieces: list[Piece]) -> dict[str, Piece]:
+        """Return the pieces whose object is missing or has the wrong size, each by a message."""
         if not pieces:
-            return []
-        archive, found = self._archive, []
+            return {}
+        archive, found = self._archive, {}
         listing = await archive.request(
             partial(archive.bucket.list_objects, self.folder + self._folder_of(partition))
         )
@@ -373,7 +373,7 @@ class Backup:
             try:
                 await self.read(piece)  # The listing may lag.
             except UnreadableObjectError as error:
-                found.append(error.message)
+                found[error.message] = piece
         return found
 
     async def read(self, piece: Piece) -> Content:

@@ -37,7 +37,7 @@ GROWN: Final = Kind(
     "groups have no offsets in the added ones",
 )
 NO_BUCKET: Final = Kind(
-    "no-bucket", _WARNING, "this cluster has no bucket, so the topics get tier=off and must fit on its disks"
+    "no-bucket", _WARNING, "this cluster has no bucket, so {topics} get tier=off and must fit on its disks"
 )
 RENAMED: Final = Kind(
     "topic-renamed",
@@ -50,8 +50,11 @@ REPLACED: Final = Kind(
 RETENTION_HELD: Final = Kind(
     "retention-held",
     _WARNING,
-    "the retention of {topics} is suspended, so that no restored record is deleted; to apply it again, run "
-    "`{command}`",
+    "{topics} get retention_ms=-1 and retention_bytes=-1, so that no restored record is deleted; to apply "
+    "their retention again, run `{command}`",
+)
+SETTING_LEFT: Final = Kind(
+    "setting-not-restored", _NOTICE, "{topics} get this cluster's default for {item}, instead of {value}"
 )
 NOT_COMPACTED: Final = Kind(
     "not-compacted",

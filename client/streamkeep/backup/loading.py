@@ -25,7 +25,12 @@ class Loading:
     """Loads the partitions of one restore. An unreadable object is an error, unless `missing` can list it."""
 
     def __init__(
-        self, client: Client, backup: Backup, appends: MirrorAppends, meter: Meter, missing: list[str] | None
+        self,
+        client: Client,
+        backup: Backup,
+        appends: MirrorAppends,
+        meter: Meter,
+        missing: dict[str, Piece] | None,
     ) -> None:
         self.ends: dict[TopicPartition, int] = {}
         """The end offset of each partition that has been loaded."""
@@ -75,7 +80,7 @@ class Loading:
                 raise
             if error.message not in self._missing:
                 _logger.warning("skipping: %s", error.message)
-                self._missing.append(error.message)
+                self._missing[error.message] = piece
             return None
 
 

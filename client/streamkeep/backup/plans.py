@@ -146,10 +146,13 @@ def topic_findings(
         yield findings.EXPIRED()
     if latest:
         yield findings.LATEST()
-    if not is_tiered:
-        yield findings.NO_BUCKET()
     for name, source in sorted(names.items()):
         point, saved = next(_topics(backup, {source}))
+        if not is_tiered:
+            yield findings.NO_BUCKET(topic=name)
+        left = LOCAL_SETTINGS - TIER_SETTINGS if is_tiered else LOCAL_SETTINGS - {"tier"}
+        for key in sorted(left.intersection(saved.settings)):
+            yield findings.SETTING_LEFT(topic=name, item=key, value=saved.settings[key])
         if name != source:
             yield findings.RENAMED(topic=name)
         if TopicSettings.of(saved.settings).compacts and any(each.end_offset for each in point.partitions):

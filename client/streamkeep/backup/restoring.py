@@ -26,7 +26,7 @@ from streamkeep.mirror.operations.steps import apply, reaches_log_start
 from streamkeep.mirror.progress.points import partitions_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
-from streamkeep_common.findings import Severity, listed, messages
+from streamkeep_common.findings import Finding, Severity, listed, messages
 from streamkeep_common.image.access import acl_from_record, quota_from_record
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.mirroring import MIRROR_STATES
@@ -170,12 +170,10 @@ class _Restore:
             found[each] = await self._backup.pieces(self._source(each), may_lack_manifest=skip_missing)
             if latest:
                 found[each] = await self._backup.with_later_pieces(self._source(each), found[each])
-            for absence in await self._backup.absences(self._source(each), found[each]):
+            for absence, piece in (await self._backup.absences(self._source(each), found[each])).items():
                 if not skip_missing:
                     raise BackupError(absence, advice="Put the object back, or add --skip-missing.")
-                self._report.details.append(
-                    findings.OBJECT_SKIPPED(topic=each.topic, partition=each.partition, why=absence)
-                )
+                self._report.details.append(self._skipped(absence, piece))
 
         counts = {each.topic: len(each.partitions) for each in self._backup.stored.point.topics}
         names = self._report.topics
@@ -194,12 +192,16 @@ class _Restore:
         for topic in copying:
             await mirrors.configure(client, topic, self._wanted[topic.name])
         partitions = partitions_in(copying)
+        skipped: dict[str, Piece] = {}
         meter = Meter(sum(piece.size_bytes for each in partitions for piece in pieces[each]), progress)
         async with aclosing(MirrorAppends(client)) as appends:
-            loading = Loading(client, self._backup, appends, meter, report.missing if skip_missing else None)
+            loading = Loading(client, self._backup, appends, meter, skipped if skip_missing else None)
             await in_parallel(
                 lambda each: loading.run(each, partitions[each], self._source(each), pieces[each]), partitions
             )
+        report.missing += skipped
+        found = (self._skipped(*each) for each in skipped.items())
+        report.details += [each for each in found if each not in report.details]
         changes = [change_to(TOPIC_PROMOTING, each) for each in copying]
         for topic, change in zip(copying, changes, strict=True):
             for each in partitions_in([topic]):
@@ -264,6 +266,12 @@ class _Restore:
                 f"another restore has just finished {listed(done)}", advice="Run this one again."
             )
         return list(topics.values())
+
+    def _skipped(self, why: str, piece: Piece) -> Finding:
+        topic, number = piece.partition
+        name = topic if topic in self._names else next(iter(self._names))  # only one is ever renamed
+        offsets = range(piece.start_offset, piece.stop_offset)
+        return findings.OBJECT_SKIPPED(topic=name, partition=number, offsets=offsets, why=why)
 
     def _source(self, partition: TopicPartition) -> TopicPartition:
         return TopicPartition(self._names[partition.topic], partition.partition)

@@ -60,7 +60,7 @@ def choose(store: TierStoreRecord, choice: Choice, *, cluster_id: str, token: st
     """Note the choice in `store`. `token` names the new folder, if the choice needs one."""
     store.choice = choice
     if choice in (BUCKET_IGNORED, BUCKET_LOST) and store.folder != f"{cluster_id}.{token}":
-        store.folder, store.marker, store.last_backup_ms = f"{cluster_id}.{token}", "", 0
+        store.folder, store.marker = f"{cluster_id}.{token}", ""
 
 
 def may_have_lost_pointers(image: ClusterImage, topic: TopicImage) -> bool:

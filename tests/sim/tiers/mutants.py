@@ -35,10 +35,13 @@ def _all(*patches):
 
 def trust_any_bucket():
     rightly = Store._note
-    return patch.object(
-        Store,
-        "_note",
-        lambda self, url, marker, problem: rightly(self, url, marker, "" if marker else problem),
+    return _all(
+        patch.object(Store, "confirm_marker", AsyncMock()),
+        patch.object(
+            Store,
+            "_note",
+            lambda self, url, marker, problem: rightly(self, url, marker, "" if marker else problem),
+        ),
     )
 
 

@@ -210,6 +210,7 @@ def _findings(planned: ForcedRecovery) -> list[Finding]:
     return [
         *(kinds.COORDINATOR_DROPPED(item=each.coordinator_id, address=each.address) for each in others),
         kinds.PARTITIONS_DROPPED(),
+        kinds.OFFSETS_REUSED(),
         *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
         *([kinds.LEVEL_RAISED()] if planned.raises_feature_level else []),
         *bucket_findings(planned.store),

@@ -19,6 +19,13 @@ PARTITIONS_DROPPED: Final = Kind(
     "cluster health` lists them, and `streamctl log restore` copies their records back. If this is an old "
     "copy, `streamctl coordinator rebuild` keeps them in place instead, but loses all settings and users.",
 )
+OFFSETS_REUSED: Final = Kind(
+    "offsets-reused",
+    Severity.WARNING,
+    "If the brokers' directories are from an earlier copy too, new records get the offsets of the lost ones. "
+    "A program that stores its offsets outside the cluster, such as a SQL sink, then skips them: set it back "
+    "before producers start.",
+)
 ENTRIES_COMMITTED: Final = Kind(
     "entries-committed",
     Severity.NOTICE,
