@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -58,9 +59,9 @@ async def _fetch(
     archive: Archive, folder: str, log: Salvage, from_offset: int, scratch: Path, *, is_expected: bool
 ) -> None:
     async def get(key: str) -> bytes:
-        return await archive.request(lambda: archive.bucket.get(key))
+        return await archive.request(partial(archive.bucket.get, key))
 
-    listing = await archive.request(lambda: archive.bucket.list_objects(folder), is_first=True)
+    listing = await archive.request(partial(archive.bucket.list_objects, folder), is_first=True)
     names = manifests_in(each.name.rpartition("/")[2] for each in listing)
     if not names:
         if is_expected:

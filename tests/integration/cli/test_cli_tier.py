@@ -61,7 +61,11 @@ def test_status_verify_and_describe_agree_with_the_folder(tiered):
     assert b"1 of 1 brokers" in streamctl("tier", "status").out
     assert b"IN BUCKET" in streamctl("topic", "describe", "events").out
     assert streamctl("cluster", "health").out == b"healthy\n"
-    assert answer(streamctl, "tier enable", folder.as_uri() + "/") == {"url": folder.as_uri()}
+    assert answer(streamctl, "tier enable", folder.as_uri() + "/") == {
+        "url": folder.as_uri(),
+        "topics": [],
+        "details": [],
+    }
     streamctl("partition", "verify", "events")
     streamctl("tier", "status", "absent", expect=3)
 

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, patch
 
 from streamkeep.backup import plans, restoring, tiers
 from streamkeep.mirror.logs.appending import Appender
-from streamkeep.mirror.operations import failback
+from streamkeep.mirror.operations import truncation
 from streamkeep_broker.tier import planning, uploader
 from streamkeep_coordinator.metadata import mirrors
 from tests.sim.backups import tiered_mirrors
@@ -34,7 +34,7 @@ def reuse_offsets():
 
 
 def keep_retention():
-    return patch.object(plans, "NO_RETENTION", {})
+    return patch.object(plans, "held_retention", lambda backup, source: None)
 
 
 def leave_transactions_open():
@@ -58,7 +58,7 @@ def keep_pointers_at_a_cut():
 
 
 def cut_inside_transactions():
-    return patch.object(failback, "is_tiered", lambda _topic: False)
+    return patch.object(truncation, "is_tiered", lambda _topic: False)
 
 
 _OF_MIRRORS = tuple(
