@@ -18,8 +18,8 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.advice import column_error_text, notice_text
-from streamctl.sql.comparisons import TextUses, query_of
-from streamctl.sql.conditions import Node, nodes_of, parse_tree, record_filter
+from streamctl.sql.comparisons import TextUses
+from streamctl.sql.conditions import Node, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
@@ -227,13 +227,9 @@ class Session:
             for name, it in fields_of(table).items()
             if it.as_text
         ]
-        try:
-            nodes = list(nodes_of(parse_tree(parser, query_of(self._bound)))) if rich else []
-        except RecursionError:
-            return
         for name, details in rich:
             uses = self._text_uses.setdefault(("", name, ""), TextUses(name, is_code=False))
-            if name != "_key" and reads_converted_text(nodes, uses, details.type):
+            if name != "_key" and reads_converted_text(parser, self._bound, uses, details.type):
                 stored = "_value->>'" + details.name.replace("'", "''") + "'"
                 self._warnings.append(
                     f"The query takes {excerpt(name)} for text, and gets DuckDB's text of its type, which "

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 import duckdb
@@ -35,6 +36,8 @@ _TAKES_TEXT = re.compile(
 """The functions that take only text. DuckDB refuses another type as their first argument."""
 _TAKES_TEXT_OR_LIST = ("len", "length", "contains", "array_slice", "array_extract")
 _TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "JSON")
+_TEXT_OPERATOR = re.compile(rf"->|\|\||concat|contains|{'|'.join(_TEXT_TYPES)}", re.IGNORECASE)
+"""Matches every statement that may convert a value to text."""
 _PLAIN = ("text", "null", "json", "integer", "double", "float", "decimal", "boolean")
 _SAME_TEXT = (*_PLAIN, "date", "uuid")
 _NOT_EXPRESSIONS = ("cte_map", "subquery")
@@ -70,10 +73,20 @@ def with_stored_text(
         return sql
 
 
-def reads_converted_text(nodes: list[Node], uses: TextUses, column_type: ColumnType) -> bool:
+def reads_converted_text(
+    database: duckdb.DuckDBPyConnection, sql: str, uses: TextUses, column_type: ColumnType
+) -> bool:
     """Return whether a statement takes DuckDB's text of a column or its parts."""
-    if column_type.kind in _SAME_TEXT:
+    if column_type.kind in _SAME_TEXT or not _TEXT_OPERATOR.search(sql):
         return False
+    with suppress(RecursionError):
+        if not (tree := parse_tree(database, query_of(sql)))["error"]:
+            return _has_converted_operand(list(nodes_of(tree)), uses, column_type)
+    # DuckDB has no tree for some statements, such as PIVOT.
+    return uses.is_mentioned(sql)
+
+
+def _has_converted_operand(nodes: list[Node], uses: TextUses, column_type: ColumnType) -> bool:
     parts = set(_converted_parts(column_type))
     holders = uses.names_in(nodes)
     for node in nodes:

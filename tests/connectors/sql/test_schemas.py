@@ -45,5 +45,7 @@ async def test_bytes_beside_strings_in_json_are_warned_of(delivery, target, capl
     with MockRegistry() as registry:
         delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
         target.sql("create table items (id integer primary key, raw json)")
-        await delivery.run(_item(registry, 1, "string"), _item(registry, 2, "bytes"))
+        items = _item(registry, 1, "string"), _item(registry, 2, "bytes")
+        registry.subjects.clear()  # As versions of one subject, both would be read as bytes.
+        await delivery.run(*items)
     assert "'raw' is a string in one schema and bytes in another" in caplog.text

@@ -227,3 +227,21 @@ def test_a_signal_ends_a_request_that_nobody_answers(user):
         with user.streamctl.start(*arguments, stderr=subprocess.PIPE) as process, silent.accept()[0]:
             process.send_signal(signal.SIGTERM)
             assert (process.communicate(timeout=TIMEOUT_S)[1].strip(), process.returncode) == (b"", 130)
+
+
+def test_an_earlier_version_passes_the_check_because_registering_it_succeeds(user):
+    first = user.file(order({"name": "n", "type": "int"}))
+    for each in (first, user.file(order())):
+        user.schema("register", user.subject, each)
+    assert user.data("check", user.subject, first)["compatible"]
+    user.schema("check", user.subject, first, "--version", "2", expect=10)
+
+
+def test_a_flag_names_the_registry_without_a_context(served, tmp_path):
+    streamctl, topic = Streamctl(tmp_path), served.topic()
+    flags = ("-b", served.bootstrap, "--schema-registry", served.registry_url)
+    serializer = RegistrySerializer(served.registry_url, f"{topic}-value", order())
+    with blocking.Producer(served.bootstrap, value_serializer=serializer) as producer:
+        producer.send_and_wait(topic, {"item": "tea"})
+    assert streamctl("consume", topic, "-e", *flags).out == b'{"item":"tea"}\n'
+    assert streamctl("sql", f'select item from "{topic}"', "-o", "csv", *flags).out == b"item\ntea\n"

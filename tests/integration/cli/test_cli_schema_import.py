@@ -99,6 +99,39 @@ def test_an_import_can_be_repeated_until_the_cutover(source, target, schema):
     assert target.add("new", avro("D")) > newest
 
 
+@pytest.mark.parametrize("kept", [(), ("subject", "version", "id")], ids=["no subjects", "no deletions"])
+def test_a_registry_whose_list_of_schemas_says_less_is_copied_whole(
+    source, target, schema, monkeypatch, kept
+):
+    request = RegistryAdmin._request
+
+    def foreign(self, method, path, body=None):
+        if self.url != source.url:
+            return request(self, method, path, body)
+        answer = request(self, method, path.removesuffix("?subjects=true"), body)
+        if not path.startswith("/schemas?"):
+            return answer
+        dropped = {"subject", "version", "id", "deleted"} - set(kept)
+        return [{name: it for name, it in each.items() if name not in dropped} for each in answer]
+
+    monkeypatch.setattr(RegistryAdmin, "_request", foreign)
+    schema(target, "import", "--from", source.url)
+    assert everything(target) == everything(source)
+
+
+def test_the_pages_of_schemas_miss_none_when_an_earlier_one_is_deleted_meanwhile(monkeypatch):
+    stored = [{"subject": f"{each:04}", "version": 1, "id": 1, "schema": ""} for each in range(2_500)]
+    registry = RegistryAdmin("http://localhost", timeout_ms=1)
+
+    def page(_method, path):
+        if (offset := int(path.partition("offset=")[2])) and len(stored) == 2_500:
+            del stored[:5]
+        return stored[offset:][:1_000]
+
+    monkeypatch.setattr(registry, "_request", page)
+    assert [each.subject for each in registry.all_versions(deleted=True)] == [it["subject"] for it in stored]
+
+
 def test_an_export_is_imported_like_its_registry_unless_it_is_damaged(source, target, schema, tmp_path):
     schema(source, "export", file := tmp_path / "schemas.json")
     (cut := tmp_path / "cut.json").write_bytes(file.read_bytes()[:-20])
@@ -138,6 +171,8 @@ def test_no_failure_is_reported_as_success_or_leaves_the_mode_changed(
         ("versions", source, RefusedError("forbidden"), 10),
     ):
         failing(method, registry, error)
+        if registry is source:  # Only other registries are read subject by subject.
+            monkeypatch.setattr(RegistryAdmin, "subjects_settings", lambda _self: None)
         schema(target, "import", "--from", source.url, expect=code)
         assert target.mode() == "READWRITE"
     assert "nothing was written" in schema(source, "export", tmp_path / "partial.json", expect=1)

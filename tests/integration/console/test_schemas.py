@@ -77,7 +77,7 @@ def test_a_record_leads_to_its_schema_its_changes_and_the_schemas_that_refer_to_
 def test_a_user_sees_only_the_schemas_that_the_acls_allow(log_in, user, is_listed, may_read):
     visitor = log_in(user)
     listed = visitor.get("/schemas?deleted=1").text
-    assert ("shop-value" in listed, "AVRO" in listed) == (is_listed, may_read)
+    assert ("shop-value" in listed, ">AVRO<" in listed) == (is_listed, may_read)
     pages = [visitor.get(f"/schema?{each}") for each in ("subject=shop-value", "id=2", "id=2&subject=other")]
     assert {each.status for each in pages} == {200 if may_read else 403}
     pages += [

@@ -156,6 +156,11 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
   drawCharts();
 });
 
+// A tall dialog would hide its answer below the window's edge.
+for (const answer of document.querySelectorAll("dialog .answer")) {
+  new MutationObserver(() => answer.scrollIntoView({ block: "nearest" })).observe(answer, { childList: true });
+}
+
 // --- Streams: lines of JSON, each with HTML for one element ---
 
 let running = null;

@@ -73,8 +73,8 @@ class RegistryAdmin(RegistryClient):
     def all_versions(
         self, *, deleted: bool, latest_only: bool = False, prefix: str = ""
     ) -> dict[Place, Version]:
-        """Page through the versions of all subjects. Other registries may list only some, or none, and may
-        not say which are deleted.
+        """Page through the versions of all subjects. Other registries may list only some, and may not say
+        which are deleted. Return none if the list cannot be had: asking for each subject then tells why.
         """
         found: dict[Place, Version] = {}
         offset, limit = 0, _SCHEMAS_PAGE
@@ -84,15 +84,13 @@ class RegistryAdmin(RegistryClient):
             )
             try:
                 answer = self._request("GET", f"{path}&offset={offset}")
+                page = [_version_of(each) for each in _as(list[dict[str, Any]], answer)]
             except TooLargeError:
                 if (limit := limit // 4) < 2:
-                    raise
+                    return {}
                 continue
-            except RefusedError as error:
-                if error.status == HTTPStatus.UNAUTHORIZED:
-                    raise
+            except SchemaRegistryError:  # Apicurio, for one, lists schemas without their subjects.
                 return {}
-            page = [_version_of(each) for each in _as(list[dict[str, Any]], answer)]
             if offset and (not page or page[0].place not in found):  # A deletion has moved the later ones up.
                 found, offset = {}, 0
                 continue
