@@ -4,6 +4,11 @@ isort:skip_file
 Record batches: the wire format AND the disk format. A .log file parses as LogSegment; a fetch
 response carries a slice of that file; nothing is re-encoded between producer and consumer.
 
+TWO KINDS OF PAYLOAD. A batch holds columns (a Records message), or the rows of a Kafka producer: what
+follows the 61-byte header of its Kafka batch (message format 2), unchanged. Rows are only in logs, in
+buckets and between brokers. Fetch sends such a batch as columns, with layout version 1 and new checksums,
+so a client of this protocol never meets rows, and may not produce them.
+
 COMPATIBILITY. A field's number, type, unit and meaning never change, and a removed number is
 reserved. New fields may be added only where a reader that skips them still does the right thing.
 RecordBatch is closed: its fields are covered by two checksums and packed at fixed positions, so a new
@@ -131,7 +136,8 @@ class RecordBatch(_message.Message):
     leader_epoch: _builtins.int
     """Leader epoch under which the batch was appended, starting at 1."""
     leader_flags: _builtins.int
-    """Bits 0-7: layout version, now 1. Bit 8: every record's timestamp is append_time_ms (LogAppendTime). Consumers
+    """Bits 0-7: layout version, 1 for columns and 2 for rows.
+    Bit 8: every record's timestamp is append_time_ms (LogAppendTime). Consumers
     can ignore the remaining bits. Bit 9: the batch has tombstones, and append_time_ms is when compaction first saw
     them. Bit 10: these offsets have been compacted. Bit 11: tombstones or markers at these offsets have been
     dropped. All other bits are zero.
@@ -145,10 +151,12 @@ class RecordBatch(_message.Message):
 
     Bits 0-2: codec of `records` (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd). Bit 4: transactional.
     Bit 5: control batch, a transaction marker. Bit 6: the marker aborts; it repeats Records.marker so that
-    brokers can follow transactions by headers alone. Others zero.
+    brokers can follow transactions by headers alone. Bit 7: `records` holds rows, at most 4 MiB
+    uncompressed; only a broker sets it. Others zero.
     The codec framing is standard, so that any library can read it:
       gzip   one RFC 1952 member, nothing behind it
-      snappy one raw block (the format_description of google/snappy; not the framing format)
+      snappy one raw block (the format_description of google/snappy; not the framing format);
+             rows may instead have the xerial framing of Kafka's Java client
       lz4    one LZ4 frame (lz4_Frame_format) of independent blocks; checksums may be there or not
       zstd   one RFC 8878 frame, no dictionary
     Decompressed data is at most 64 MiB; readers enforce this limit, whatever the frame claims.
@@ -170,7 +178,7 @@ class RecordBatch(_message.Message):
     records_crc32c: _builtins.int
     """CRC-32C over the 44 little-endian bytes of the values of fields 6-13, then `records` as sent."""
     records: _builtins.bytes
-    """A serialized Records, compressed as attributes say."""
+    """A serialized Records, or rows, compressed as attributes say."""
     def __init__(
         self,
         *,
