@@ -1996,10 +1996,13 @@ class ExplicitPlan(_message.Message):
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
     RATE_BYTES_FIELD_NUMBER: _builtins.int
+    REMOVES_RATE_FIELD_NUMBER: _builtins.int
     rate_bytes: _builtins.int
     """The bytes per second at which each new replica catches up, in addition to new writes; 0 = no limit of its own.
-    Needs feature level 11. If present, it also replaces the rate of a partition that is already moving to its target.
+    Needs feature level 11. Unless 0, it also replaces the rate of a partition that is already moving to its target.
     """
+    removes_rate: _builtins.bool
+    """With a rate_bytes of 0: a partition that is already moving to its target loses its rate."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionTarget]:
         """Each partition may appear only once."""
@@ -2008,15 +2011,14 @@ class ExplicitPlan(_message.Message):
         self,
         *,
         partitions: _abc.Iterable[Global___PartitionTarget] | None = ...,
-        rate_bytes: _builtins.int | None = ...,
+        rate_bytes: _builtins.int = ...,
+        removes_rate: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes", "rate_bytes", b"rate_bytes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes", "partitions", b"partitions", "rate_bytes", b"rate_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "rate_bytes", b"rate_bytes", "removes_rate", b"removes_rate"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__rate_bytes: _TypeAlias = _typing.Literal["rate_bytes"]  # noqa: Y015
-    _WhichOneofArgType__rate_bytes: _TypeAlias = _typing.Literal["_rate_bytes", b"_rate_bytes"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_bytes) -> _WhichOneofReturnType__rate_bytes | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExplicitPlan: _TypeAlias = ExplicitPlan  # noqa: Y015
 
