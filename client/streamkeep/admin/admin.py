@@ -1146,8 +1146,8 @@ class Admin:
         ]
 
         async def reassign(some: Sequence[PartitionTarget]) -> Iterable[ReassignmentOutcome]:
-            plan = ReassignPartitionsRequest(explicit=ExplicitPlan(partitions=some, rate_bytes=rate_bytes))
-            return await self._reassign(plan, validate_only=validate_only)
+            plan = ExplicitPlan(partitions=some, rate_bytes=rate_bytes, removes_rate=rate_bytes == 0)
+            return await self._reassign(ReassignPartitionsRequest(explicit=plan), validate_only=validate_only)
 
         return by_partition(
             await in_partition_portions(targets, reassign, ReassignmentOutcome) if targets else ()

@@ -51,6 +51,7 @@ from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     CancelPlan,
     EmptyBrokerPlan,
+    ExplicitPlan,
     ReassignmentOutcome,
     ReassignPartitionsRequest,
     ReassignPartitionsResponse,
@@ -82,7 +83,7 @@ def reassign_partitions(
     draft = Draft(image)
     outcomes = islice(_outcomes(draft, image, request), MAX_MOVES_PER_REQUEST)
     answer = ReassignPartitionsResponse(outcomes=outcomes)
-    if not request.explicit.HasField("rate_bytes") and throttled_topics(image):
+    if _own_rate(request.explicit) is None and throttled_topics(image):
         draft.write(*share_throttles(image, draft.image))
     return draft.decide(answer, validate_only=request.validate_only)
 
@@ -92,10 +93,11 @@ def _outcomes(
 ) -> Iterator[ReassignmentOutcome]:
     match request.WhichOneof("plan"):
         case "explicit":
-            rate_bytes = request.explicit.rate_bytes if request.explicit.HasField("rate_bytes") else None
-            if rate_bytes:
+            if request.explicit.rate_bytes:
                 check_level(image, MOVE_RATE_FEATURE_LEVEL, "a rate limit for moves")
-            return _carry_out(draft, image, ExplicitTargets(image, request.explicit), rate_bytes)
+            return _carry_out(
+                draft, image, ExplicitTargets(image, request.explicit), _own_rate(request.explicit)
+            )
         case "empty_broker":
             return _carry_out(draft, image, EmptyBrokerTargets(image, request.empty_broker))
         case "replication_factor":
@@ -106,6 +108,11 @@ def _outcomes(
             raise InvalidRequestError(
                 "the request has no plan, or a kind of plan that this version does not support"
             )
+
+
+def _own_rate(plan: ExplicitPlan) -> int | None:
+    """Return the rate that the plan gives its moves, or None if it leaves that to Kafka's throttles."""
+    return plan.rate_bytes if plan.rate_bytes or plan.removes_rate else None
 
 
 def repair_racks(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
