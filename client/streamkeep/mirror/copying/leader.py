@@ -387,18 +387,14 @@ class Leader:
     async def _keep_comparing(self) -> None:
         """Compare the clusters, and store the result whenever it changes."""
         destination, state = self._destination, self._destination.state
-        due, stored = RestorePoint(), state.comparison
+        due, stored = self._due(RestorePoint()), state.comparison
         earlier = stored_findings(state, destination.topics)
         while True:
             found = None
             async with self._job("compare the clusters"):
                 if self._plans is not None:
                     facts = await self._gather(self._plans, due)
-                    found = differences(state, facts)
-                    # The groups follow the stored points, whatever the lag.
-                    points = filter(None, map(state.point_of, destination.mirrors.values()))
-                    groups = (each for point in points for each in point.point.groups)
-                    due = RestorePoint(topics=facts.latest.topics, groups=groups)
+                    found, due = differences(state, facts), self._due(facts.latest)
             if found is not None:
                 findings, earlier = lasting(found, earlier), found
                 self._growing = {each.topic or "" for each in found if each.kind is codes.SOURCE_GROWING}
@@ -409,6 +405,11 @@ class Leader:
                     stored = StoredComparison(time_ms=self._clock.now_ms(), findings=to_stored(findings))
                     await self._write({COMPARISON: stored})
             await self._clock.sleep(ROUND_S / 4 if self._plans is None else COMPARE_S - ROUND_S / 2)
+
+    def _due(self, latest: RestorePoint) -> RestorePoint:
+        """Return what the next comparison expects. The groups follow the stored points, whatever the lag."""
+        points = filter(None, map(self._destination.state.point_of, self._destination.mirrors.values()))
+        return RestorePoint(topics=latest.topics, groups=[it for each in points for it in each.point.groups])
 
     async def _gather(self, plans: Mapping[str, TopicPlan], due: RestorePoint) -> Facts:
         async def next_point() -> RestorePoint:

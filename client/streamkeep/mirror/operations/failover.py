@@ -258,22 +258,17 @@ class Promotion:
         self._report.add(each for plan in planned.values() for each in plan.findings)
         return planned
 
+    async def check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
+        """Raise MirrorOperationError if a switchover could not give some group its offsets."""
+        await self._move_groups(mirrors, state, dry_run=True)
+
     async def _move_groups(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
-        points = self._group_points(mirrors, state)
+        stored = [each.point for each in map(state.point_of, mirrors) if each is not None]
+        points = stored if self.source_groups is None else [self.source_groups]
         await move_groups(
             self._client, points, mirrors, state, self._report, is_exact=self._is_exact, dry_run=dry_run
         )
-
-    async def check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
-        """Raise MirrorOperationError if a switchover could not give some group its offsets."""
-        points = self._group_points(mirrors, state)
-        await move_groups(self._client, points, mirrors, state, Report(), is_exact=True, dry_run=True)
-
-    def _group_points(self, mirrors: Sequence[TopicInfo], state: LinkState) -> list[RestorePoint]:
-        if self.source_groups is not None:
-            return [self.source_groups]
-        return [each.point for each in map(state.point_of, mirrors) if each is not None]
 
     async def _remember_ends(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
         """Store the offsets that are about to be cut, so that a repeated run also continues above them."""
