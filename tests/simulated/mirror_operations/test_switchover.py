@@ -36,7 +36,7 @@ async def test_every_acknowledged_record_is_there_once_and_offsets_continue(regi
     assert await east.state("t") == "writable"
     report = await regions.operate(switchover, config)
     await writing
-    assert (report.groups, report.warnings, report.pause_ms < 2_000) == (["g"], [], True)
+    assert (report.groups, report.details, report.pause_ms < 2_000) == (["g"], [], True)
     await west.write("t", [b"new"])
     records = (await west.records("t"))[0]
     assert [each.value for each in records] == [*acknowledged, b"new"]

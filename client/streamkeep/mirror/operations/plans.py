@@ -366,7 +366,7 @@ def judge_switchover(
     # A switchover reads the groups from the source itself, so it does not matter which the link can see.
     findings = [each for each in findings if (each.kind, each.item) != (codes.GROUPS_HIDDEN, codes.LINK_USER)]
     refuse(findings)
-    return findings
+    return [each for each in findings if each.code != codes.MOVE_UNFINISHED.code]  # That is this very move.
 
 
 def failover_findings(
