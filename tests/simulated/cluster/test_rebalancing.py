@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamctl.cluster import Cluster
-from streamctl.commands.rebalance.options import Pace
+from streamctl.commands.partition.pace import Pace
 from streamctl.commands.rebalance.proposal import propose
 from streamctl.commands.rebalance.running import carry_out
 from streamctl.commands.server.draining import until_drained

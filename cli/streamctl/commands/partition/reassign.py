@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.partition.pace import rate_option
 from streamctl.commands.partition.targets import Target, by_partition, parse_target, read_plan
-from streamctl.commands.rebalance.options import rate_option
 from streamctl.completion import partitions as complete_partition
 from streamctl.completion import topics as complete_topic
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, list_options, pass_invocation

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from streamctl.commands.rebalance.options import FEW_AT_ONCE, Pace, at_once_option, total_rate_option
+from streamctl.commands.partition.pace import FEW_AT_ONCE, Pace, at_once_option, total_rate_option
 from streamctl.contexts.danger import require_confirmation
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
 from streamctl.text import counted

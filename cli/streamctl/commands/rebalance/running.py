@@ -24,7 +24,7 @@ from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, MOVE_RATE_F
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamctl.commands.rebalance.options import Pace
+    from streamctl.commands.partition.pace import Pace
     from streamctl.commands.rebalance.planner import Move
     from streamctl.commands.rebalance.proposal import Proposal
     from streamctl.commands.rebalance.room import Key

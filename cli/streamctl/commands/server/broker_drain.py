@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from streamctl.commands.rebalance.options import (
+from streamctl.commands.partition.pace import (
     FEW_AT_ONCE,
     MOST_AT_ONCE,
     Pace,

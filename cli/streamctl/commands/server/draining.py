@@ -19,7 +19,7 @@ from streamctl.ui.output import note
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamctl.commands.rebalance.options import Pace
+    from streamctl.commands.partition.pace import Pace
     from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
 
 
