@@ -10,6 +10,8 @@ NEED_NO_DRILL = {
     (DISASTER, "Preparing for a disaster"): "refers to the rehearsal",
     (DISASTER, "If the link lags"): "starts the link, as every drill does",
     (UPGRADING, "Builds older than 0.1.0"): "refers to the upgrade",
+    ("docs/operations/defaults.md", "Topic defaults"): "sets a default, as every shop does",
+    ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
     ("docs/operations/sizing.md", "CPU"): "refers to the rebalance",
     ("docs/operations/sizing.md", "Machines with many cores"): "refers to the drain and the rebalance",
     ("docs/operations/systemd.md", "More cores"): "refers to the rebalance",

@@ -35,7 +35,8 @@ PROCEDURES = {
         {RUNBOOK: ["Backing up a whole cluster", "Restoring a whole cluster"]},
         USUAL,
     ),
-    "copy-beside": Procedure(directories.restore_beside, {}, USUAL),
+    "cold-adopt": Procedure(directories.restore_cold_with_the_bucket, {TIERING: ["After a recovery"]}, USUAL),
+    "copy-beside": Procedure(directories.restore_beside, {TIERING: ["After a recovery"]}, USUAL),
     "recover": Procedure(directories.recover, {RUNBOOK: ["Recovering from a lost majority"]}, USUAL),
     "old-coordinator": Procedure(
         directories.recover_from_a_copy,
@@ -43,7 +44,7 @@ PROCEDURES = {
         ("setting",),
     ),
     "rebuild": Procedure(directories.rebuild, {RUNBOOK: ["Losing all coordinators"]}, USUAL),
-    "replace-disk": Procedure(servers.replace_a_disk, {}, USUAL),
+    "replace-disk": Procedure(servers.replace_a_disk, {RUNBOOK: ["Backing up"]}, USUAL),
     "replace-coordinator": Procedure(
         servers.replace_a_coordinator, {RUNBOOK: ["Replacing a machine"]}, USUAL
     ),
@@ -60,8 +61,12 @@ PROCEDURES = {
     ),
     "upgrade": Procedure(servers.upgrade, {UPGRADING: ["Procedure"]}, USUAL),
     "move-bucket": Procedure(buckets.move, {TIERING: ["Use an object store"]}, USUAL),
-    "lost-bucket": Procedure(buckets.lose_the_bucket, {}, REPEATABLE),
-    "lost-object": Procedure(buckets.lose_an_object, {}, REPEATABLE),
+    "lost-bucket": Procedure(
+        buckets.lose_the_bucket, {TIERING: ["Replace a lost bucket or object"]}, REPEATABLE
+    ),
+    "lost-object": Procedure(
+        buckets.lose_an_object, {TIERING: ["Replace a lost bucket or object"]}, REPEATABLE
+    ),
     "switchover": Procedure(
         mirrors.switch_over,
         {DISASTER: ["Switch over", "If a command stops"], MIRRORING: ["Start the link", "Switch back"]},

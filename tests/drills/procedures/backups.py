@@ -1,10 +1,13 @@
 """The procedures of the backup guide."""
 
 import shutil
+from dataclasses import replace
 
+from tests.drills import oracle
 from tests.drills.manual import BACKUP
 from tests.drills.procedures.mirrors import forget_the_link
 from tests.drills.programs import now_ms, wait_for
+from tests.drills.shop import TOPICS
 
 
 def restore_a_lost_cluster(drill):
@@ -26,17 +29,33 @@ def restore_a_lost_cluster(drill):
 
 
 def undo_a_deletion(drill):
+    """The operator first looks at the topic under another name."""
+    shop, operator = drill.shop, drill.operator
     topic = drill.rng.choice(("orders", "orders", "invoices", "customers"))
+    latest = ["--latest"] if topic == "orders" and drill.rng.randrange(2) else []
     mark = _back_up(drill)
     drill.ledger.held = set()
     drill.carry_on()
-    drill.operator.run(*drill.manual.command(BACKUP, "topic delete", {"orders": topic}))
+    if latest:
+        operator.await_uploads([topic])
+        mark = replace(mark, entries=drill.mark().entries)
+    operator.run(*drill.manual.command(BACKUP, "topic delete", {"orders": topic}))
     drill.roll_back(mark, topic)
-    _restore(drill, ["backup", "restore", _backups_of(drill), "--topic", topic])
+    values = {"file://$PWD/bucket": _backups_of(drill), "orders": topic, "orders-again": "again"}
+    words = [*drill.manual.command(BACKUP, "backup restore --as", values), *latest]
+    operator.run(*words)
+    found = [each._replace(topic=topic) for each in shop.records(shop.live, ["again"])]
+    others = shop.records(shop.live, TOPICS.keys() - {topic})
+    drill.require(oracle.records(drill.ledger, found + others, now_ms()))
+    operator.run("topic", "delete", "again")
+    operator.answers = []
+    operator.perform(*[each for each in words if each not in ("--as", "again")])
 
 
 def _backups_of(drill):
-    return drill.shop.live.bucket.as_uri()
+    """The bucket may have the folders of earlier clusters too."""
+    status = drill.operator.ask("tier", "status").json
+    return f"{status['url']}/{status.get('folder') or status['cluster_id']}"
 
 
 def _back_up(drill):

@@ -27,9 +27,8 @@ def lose_the_bucket(drill):
     site.bucket.rename(site.bucket.with_name(f"lost-{drill.shop.till.day}"))
     site.bucket = site.bucket.with_name(f"bucket-{drill.shop.till.day}")
     site.bucket.mkdir()
-    operator.perform(
-        "tier", "enable", site.bucket.as_uri(), *["--lost"] * ("--lost" in operator.help("tier", "enable"))
-    )
+    lost = ["--lost"] if "--lost" in operator.help("tier", "enable") else []
+    operator.perform("tier", "enable", site.bucket.as_uri(), *lost)
     _give_up_reported(drill, uploads)
     _prove_the_bucket(drill)
 

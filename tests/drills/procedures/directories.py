@@ -2,8 +2,11 @@
 
 import json
 import shutil
+import sqlite3
+from contextlib import closing
 
 from tests.drills import oracle
+from tests.drills.ledger import Fate
 from tests.drills.manual import RUNBOOK
 from tests.drills.mistakes import add_a_partition
 from tests.drills.procedures.servers import OTHER_COORDINATORS, add_coordinators
@@ -26,6 +29,26 @@ def restore_cold(drill):
     drill.roll_back(mark)
     site.copy(site.servers, folder, site.folder)
     _recover(drill, site, "ignore")
+    _set_the_sink_back(drill)
+
+
+def restore_cold_with_the_bucket(drill):
+    """The disks are lost. Topics that are not compacted get back what they had uploaded since the copy."""
+    site, folder, ledger = drill.shop.live, drill.shop.home / "copies", drill.ledger
+    mark = _copy(drill, site.servers, folder)
+    drill.carry_on()
+    drill.operator.await_uploads(["orders", "invoices", "visits"])
+    _stop_everything(drill)
+    later = [each for each in ledger.entries.values() if each.id not in mark.entries]
+    drill.roll_back(mark)
+    ledger.change(later, transaction=None)
+    for each in later:
+        is_known = each.topic in ("orders", "invoices") and each.fate is Fate.KEPT
+        if is_known and each.position[0] < mark.facts["partitions", each.topic]:
+            ledger.change([each], fate=Fate.KEPT)
+    site.copy(site.servers, folder, site.folder)
+    _recover(drill, site, "adopt")
+    _set_the_sink_back(drill)
 
 
 def restore_beside(drill):
@@ -122,6 +145,22 @@ def _start_again(drill, site, words, choice, servers=()):
     site.start(*servers)
     if when == "later":
         operator.run("tier", choice, site=site)
+
+
+def _set_the_sink_back(drill):
+    if "`next_offset`" not in drill.manual.page(RUNBOOK):
+        return
+    drill.operator.await_health()
+    drill.shop.stop_clients()
+    with drill.shop.live.connect() as admin:
+        ends = admin.list_topic_offsets(["orders"], "latest").values_or_raise()
+    with closing(sqlite3.connect(drill.shop.home / "rows.db")) as database, database:
+        for partition in range(drill.ledger.facts["partitions", "orders"]):
+            end = ends["orders", partition].offset if ("orders", partition) in ends else 0
+            database.execute(
+                "update streamkeep_offsets set next_offset = min(next_offset, ?) where partition_number = ?",
+                (end, partition),
+            )
 
 
 def _restore_orphans(drill, topic, partition):
