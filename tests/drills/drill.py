@@ -129,6 +129,8 @@ class Drill:
         found = shop.configuration()
         if differences := list(oracle.facts(self.ledger, found, operator.told, CONFIGURATION)):
             self.failures.append((self._step, self._with_status(differences)))
+        # A topic that was tiered on a backup's advice stays tiered.
+        self.ledger.facts |= {fact: "on" for fact in found if fact[2:] == ("tier",) and found[fact] == "on"}
         self.require(self._differences_in_records())
         self._configure(found, with_retention=False)
         shop.start_registry().wait_until_ready()

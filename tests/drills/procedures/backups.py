@@ -43,12 +43,13 @@ def undo_a_deletion(drill):
     drill.roll_back(mark, topic)
     values = {"file://$PWD/bucket": _backups_of(drill), "orders": topic, "orders-again": "again"}
     words = [*drill.manual.command(BACKUP, "backup restore --as", values), *latest]
+    earlier_answers = list(operator.answers)
     operator.run(*words)
     found = [each._replace(topic=topic) for each in shop.records(shop.live, ["again"])]
     others = shop.records(shop.live, TOPICS.keys() - {topic})
     drill.require(oracle.records(drill.ledger, found + others, now_ms()))
     operator.run("topic", "delete", "again")
-    operator.answers = []
+    operator.answers = earlier_answers  # What was said of the other name excuses nothing.
     operator.perform(*[each for each in words if each not in ("--as", "again")])
 
 
