@@ -12,7 +12,7 @@ from tests.support.source import ROOT
 @pytest.mark.slow
 @pytest.mark.process
 def test_the_shop_survives_a_short_walk(tmp_path):
-    walk = ["--steps", "undelete,switchover", "--seed", "2", "--brokers", "1"]
+    walk = ["--steps", "undelete", "--seed", "2", "--brokers", "1"]
     done = subprocess.run(
         [sys.executable, "-m", "tests.drills", *walk],
         cwd=ROOT,

@@ -55,7 +55,7 @@ PROCEDURES = {
         servers.rebalance,
         {
             RUNBOOK: ["Adding a broker"],
-            REBALANCING: ["Placement and rebalancing", "Interrupting, resuming and cancelling"],
+            REBALANCING: ["Placement and rebalancing", "Speed", "Interrupting, resuming and cancelling"],
         },
         REPEATABLE,
     ),
