@@ -172,6 +172,10 @@ class LinkConfig:
         is_included = topic == SCHEMAS_TOPIC or _matches(topic, self.topics)
         return not is_local and is_included and not _matches(topic, self.exclude_topics)
 
+    def is_optional(self, topic: str) -> bool:
+        """Return whether the link selects this topic only by default. It must copy it all the same."""
+        return self.selects_topic(topic) and not _matches(topic, self.topics)
+
     def selects_group(self, group: str) -> bool:
         """Return whether this group's offsets are copied. Mirror links' own internal groups never are."""
         is_local = group.startswith(STATE_PREFIX)

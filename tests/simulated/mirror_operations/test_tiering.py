@@ -49,3 +49,12 @@ def test_every_verdict_says_that_a_mirror_is_not_tiered_until_it_is(is_turned_of
         assert (await tier_settings(world))["tier"] == ("off" if is_turned_off else "on")
 
     with_a_bucket(story)()
+
+
+@with_a_bucket
+async def test_a_failover_right_after_the_first_copy_keeps_a_topic_tiered(world):
+    await world.enable_tier(world.west)
+    await world.east.admin.create_topic("t", partitions=1, settings=TIERED)
+    await world.stop_link(await world.run_link(config := world.config("t")))
+    assert said(await world.operate(fail_over, config)) == []
+    assert await tier_settings(world) == TIERED

@@ -203,14 +203,16 @@ class Leader:
             missed = {each.topic for each in destination.state.status.topics if each.state == State.MISSING}
             is_new = not has_mirrors and not destination.state.points
             self._first_topics = source.topics.keys() - missed if is_new else set()
-        has_changed = False
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
-        for name, plan in plans.items():
-            async with self._job(f"update topic {name}"):
-                has_changed |= await self._update(plan, source.cluster_id)
-        if has_changed:
+        for _ in range(2):  # A mirror that the first pass has created is tiered in the second.
+            has_changed = False
+            for name, plan in plans.items():
+                async with self._job(f"update topic {name}"):
+                    has_changed |= await self._update(plan, source.cluster_id)
+            if not has_changed:
+                break
             await destination.refresh()
             plans = self._plan(source)
         for name, plan in plans.items():
