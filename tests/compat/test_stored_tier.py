@@ -3,7 +3,9 @@
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from streamctl.main import cli
 from streamkeep import Admin, Client, Consumer
 from streamkeep.backup import Archive, open_bucket, restore_backup
 from tests.compat.write_data import unpack
@@ -41,6 +43,19 @@ async def test_a_released_journal_brings_back_what_a_power_cut_took_from_the_seg
     ]
     segment.write_bytes(b"")
     async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.enable_tier(bucket, moved=True)
+        assert await values(cluster.bootstrap) == BACKED_UP + LATER
+
+
+async def test_a_released_cluster_that_is_recovered_waits_until_it_is_told_where_its_bucket_is(
+    bucket, tmp_path
+):
+    cluster = Cluster(tmp_path)
+    recover = ["coordinator", "recover", "--force-new-cluster", "--yes", "--data-dir"]
+    said = CliRunner().invoke(cli, [*recover, str(tmp_path / "coordinator-1")])
+    assert said.exit_code == 0 and "raises the feature level" in said.stderr, said.stderr
+    async with cluster, Admin(cluster.bootstrap) as admin:
+        assert (await admin.describe_tier()).is_held
         await admin.enable_tier(bucket, moved=True)
         assert await values(cluster.bootstrap) == BACKED_UP + LATER
 
