@@ -266,7 +266,7 @@ MUTANTS = (
         "tier-no-delay",
         "the sweep breaks young backups",
         sweep_at_once,
-        scenes.a_backups_lease_keeps_every_record,
+        scenes.deletions_need_no_bucket_and_leave_it_later,
     ),
     _mutant(
         "tier-no-adoption",
