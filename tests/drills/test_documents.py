@@ -6,6 +6,16 @@ from tests.support.documents import PAGES, ROOT
 
 NEED_NO_DRILL = {
     (RUNBOOK, "Starting and stopping"): "creates a cluster",
+    (RUNBOOK, '"journal is damaged" when a broker starts after a crash'): "test_damaged_journal.py runs it",
+    (RUNBOOK, "A partition has no leader and no `ELR`, and waits for brokers"): "accepts a loss of records",
+    (RUNBOOK, "All brokers of a partition are gone for good"): "has no records left to recover",
+    (RUNBOOK, "A reassignment does not finish"): "only cancels a move",
+    (RUNBOOK, "Leaders are unevenly distributed"): "moves only leadership",
+    (RUNBOOK, '"belongs to no cluster yet"'): "refers to creating a cluster or replacing a machine",
+    (RUNBOOK, "A coordinator is running and not ready"): "refers to replacing a machine",
+    (RUNBOOK, "Fewer coordinators"): "needs Kubernetes",
+    (RUNBOOK, "Three coordinators instead of one"): "tests/kubernetes runs it",
+    (RUNBOOK, "A new version"): "refers to the upgrade",
     (MIRRORING, "Rehearse"): "moves only a scratch topic",
     (DISASTER, "Preparing for a disaster"): "refers to the rehearsal",
     (DISASTER, "If the link lags"): "starts the link, as every drill does",
