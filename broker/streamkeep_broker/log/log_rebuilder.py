@@ -28,6 +28,7 @@ from streamkeep_broker.log.directories.open_directory import OpenDirectory, chec
 from streamkeep_broker.log.directories.partition_name import DAMAGED_SUFFIX
 from streamkeep_broker.log.full_truncation import order_full_truncation
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.recovery.cached_pages import drop_unsealed_pages
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, Checkpoint
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.segment.file_cache import CachedFile
@@ -250,10 +251,11 @@ class LogRebuilder:
         await log_dir.withdraw(log)
         await self._lower_checkpoint(log_dir, log)
         log.cancel_pending_removals()
-        await self._retry(log_dir, work)
+        distrust = partial(_drop_pages, self._disk, log.path)  # what failed may have been a write-back
+        await self._retry(log_dir, work, after_failure=distrust)
         log.close_files()
         recover = partial(self._recover, log.settings, log.path, lowered)
-        recovered = await self._retry(log_dir, recover)
+        recovered = await self._retry(log_dir, recover, after_failure=distrust)
         for note in recovered.notes:
             _logger.warning("%s", note)
         log.resume(recovered)
@@ -266,19 +268,33 @@ class LogRebuilder:
             log.cancel_suspension()
             raise log_dir.write_failed(error) from error
 
-    async def _retry(self, log_dir: OpenDirectory, work: Callable[[], T]) -> T:
+    async def _retry(
+        self,
+        log_dir: OpenDirectory,
+        work: Callable[[], T],
+        *,
+        after_failure: Callable[[], None] | None = None,
+    ) -> T:
         """Run `work` on a worker thread, and retry after each OSError until the log directory goes offline.
 
-        Giving up earlier would leave the log's files half changed.
+        Giving up earlier would leave the log's files half changed. `after_failure` runs before each retry.
         """
+        has_failed = False
         while True:
             try:
+                if has_failed and after_failure is not None:
+                    await log_dir.volume.run_blocking(after_failure)
                 return await log_dir.volume.run_blocking(work)
             except OSError as error:
-                failure = log_dir.write_failed(error)
+                has_failed, failure = True, log_dir.write_failed(error)
                 if log_dir.directory.is_offline:
                     raise failure from error
             await self._clock.sleep(RETRY_S)
+
+
+def _drop_pages(disk: Disk, path: Path) -> None:
+    if disk.exists(path):  # a quarantine may have moved it already
+        drop_unsealed_pages(disk, path)
 
 
 def _rename(disk: Disk, file: CachedFile, _source: Path, target: Path) -> None:

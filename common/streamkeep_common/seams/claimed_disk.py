@@ -9,10 +9,22 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from streamkeep_common.seams.disk import Disk, DiskFile, DiskLock, FileSystem, InPlaceFile
+
+
+def check_written(disk: Disk, path: Path, size_bytes: int = 0) -> None:
+    """Raise OSError unless the file at `path` has the `size_bytes` that were written to it. Blocking.
+
+    An open file keeps taking writes and syncs after it has been deleted, or replaced by a copy.
+    """
+    with suppress(FileNotFoundError, NotADirectoryError):
+        if disk.file_size(path) >= size_bytes:
+            return
+    raise OSError(errno.ESTALE, f"{path} was deleted, moved, replaced or mounted over while in use")
 
 
 class _Claim(NamedTuple):

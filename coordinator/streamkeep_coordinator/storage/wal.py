@@ -13,6 +13,7 @@ from pathlib import Path
 
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Disk, DiskFile
+from streamkeep_common.seams.claimed_disk import check_written
 from streamkeep_coordinator.storage.frame import FrameKind, pack_frame, read_frames
 from streamkeep_coordinator.storage.hard_state import HardState
 from streamkeep_coordinator.storage.log_scan import LogScan, Sealed
@@ -129,6 +130,7 @@ class Wal:
         file = self._writable()
         file.append(frames)
         file.sync()
+        check_written(self._disk, file.path, file.size())
         self.last_index, self.last_term = last_index, last_term
         file.append([self._seal()])
 

@@ -1,18 +1,30 @@
 """Late mounts, failed flushes and full disks that copy on write lose nothing, and the disk comes back."""
 
 import asyncio
+import errno
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from streamkeep import Admin, Producer
+from streamkeep import Admin, Producer, StreamkeepError
+from tests.sim.clock import EPOCH_MS
 from tests.sim.journal import accidents
-from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write
+from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write, lose_the_identity
 from tests.sim.journal.damage import JOURNAL, RECORDS
 from tests.sim.simulation import run_simulation
 from tests.sim.whole_cluster import DATA, WholeCluster
-from tests.support.broker.host import DISK1, MIB, TOPIC_ID, acknowledge, append, until_flushed
+from tests.support.broker.host import (
+    DISK1,
+    MIB,
+    TOPIC_ID,
+    Host,
+    acknowledge,
+    append,
+    batch_of,
+    create,
+    until_flushed,
+)
 from tests.unit.broker.simulated import simulated
 
 SCENES = {
@@ -31,6 +43,28 @@ SCENES = {
 def test_no_acknowledged_record_is_lost_and_no_log_is_damaged(scene):
     for seed in range(5):
         run_simulation(seed, SCENES[scene])
+
+
+@pytest.mark.parametrize("segment_bytes", [100_000, MIB])
+def test_a_truncation_does_not_trust_the_cache_after_its_sync_has_found_no_room(segment_bytes):
+    async def story(sim):
+        host = Host(sim)
+        manager = await host.start(checkpoint_ms="10m")
+        log = create(manager, segment_bytes=segment_bytes)
+        await acknowledge(manager, log, LARGE)
+        for batch in (batch_of(LARGE, sequence=each) for each in (1, 2)):
+            manager.append(log, batch, batch.records, leader_epoch=1, now_ms=EPOCH_MS)
+        host.disk.fail("sync", error=errno.ENOSPC, under=log.path)  # as a thin volume does
+        truncating = asyncio.ensure_future(manager.truncate(log, 2))
+        await asyncio.sleep(0.5)
+        host.disk.heal()
+        await truncating
+        await asyncio.sleep(2)
+        await acknowledge(manager, log, LARGE)
+        host.die(power_cut=True)
+        expect(await host.start(), log.log_end_offset)
+
+    run_simulation(1, story)
 
 
 async def take_a_record(manager, log):
@@ -75,18 +109,21 @@ async def test_a_broker_starts_on_a_disk_that_is_too_full_to_empty_its_journal(s
     expect(await host.start(), RECORDS)
 
 
-@simulated
-async def test_a_coordinator_writes_nothing_to_a_volume_that_is_mounted_over_its_directory(sim):
-    cluster = WholeCluster(sim, coordinators=1, brokers=0, coordinator_settings={"snapshot_entries": "10"})
-    await cluster.start()
-    disk, path = cluster.coordinators[1].disk, Path(DATA)
-    accidents.mount_a_snapshot(disk, path)
-    before = accidents.contents(disk, path)
-    async with cluster.client() as client, Admin(client) as admin:
-        for number in range(20):
-            await admin.alter_topic_defaults(set={"retention_ms": f"{number + 1}d"})
-    assert accidents.contents(disk, path) == before
-    assert "mounted over" in str(cluster.failures[0])
+@pytest.mark.parametrize("vanish", [each for each in accidents.VANISHINGS if each is not lose_the_identity])
+def test_a_coordinator_whose_directory_is_gone_acknowledges_nothing_and_writes_nothing_there(vanish):
+    async def story(sim):
+        cluster = WholeCluster(sim, coordinators=1, brokers=0)
+        await cluster.start()
+        disk, path = cluster.coordinators[1].disk, Path(DATA)
+        vanish(disk, path)
+        before = accidents.contents(disk, path)
+        async with cluster.client() as client, Admin(client) as admin:
+            with pytest.raises(StreamkeepError):
+                await admin.alter_topic_defaults(set={"retention_ms": "1d"})
+        assert accidents.contents(disk, path) == before
+        assert "mounted over" in str(cluster.failures[0])
+
+    run_simulation(1, story)
 
 
 def test_a_leader_that_finds_lost_writes_without_a_reboot_does_not_make_its_followers_lose_them():

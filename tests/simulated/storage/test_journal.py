@@ -142,6 +142,18 @@ async def test_the_intact_entries_of_a_damaged_journal_can_be_restored_also_afte
 
 
 @simulated
+async def test_a_second_damaged_journal_does_not_replace_the_first(sim):
+    host, _ = await lose(sim, "an entry decays")
+    first = host.disk.read_file(ONE / "journal.broken")
+    await asyncio.sleep(2)
+    host.die()
+    host.disk.write_file(JOURNAL, b"second")
+    await host.start()
+    kept = [host.disk.read_file(ONE / name) for name in ("journal.1.broken", "journal.broken")]
+    assert kept == [first, b"second"]
+
+
+@simulated
 async def test_records_that_were_truncated_are_not_salvaged_from_the_journal(sim):
     host, manager, log = await journaled(sim)
     await manager.truncate(log, 2)

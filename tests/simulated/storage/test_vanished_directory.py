@@ -1,13 +1,16 @@
 """A log directory that disappears under a running broker goes offline, and is never created again."""
 
+import asyncio
 from functools import partial
 
 import pytest
 
 from streamkeep_common.errors import StorageFailedError
-from tests.sim.journal.accidents import VANISHINGS, contents, the_directory_vanishes
+from tests.sim.journal.accidents import VANISHINGS, contents, expect, the_directory_vanishes
+from tests.sim.journal.damage import JOURNAL, RECORDS, journaled
 from tests.sim.simulation import run_simulation
 from tests.support.broker.host import Host, acknowledge, create
+from tests.unit.broker.simulated import simulated
 
 
 async def add_a_partition(manager, _log):
@@ -41,3 +44,39 @@ def test_nothing_is_written_where_the_log_directory_was(vanish, change):
 def test_acknowledgements_stop_within_seconds_and_the_log_says_why(vanish, caplog):
     run_simulation(1, partial(the_directory_vanishes, vanish=vanish))
     assert caplog.text.count("log directory /disk1/logs is offline until the broker restarts: ") == 1
+
+
+def replace_with_a_copy(disk, log):
+    disk.write_file(log.segments[0].path, disk.read_file(log.segments[0].path))
+
+
+PARTS = {
+    "the partition is removed": lambda disk, log: disk.remove_tree(log.path),
+    "the segment is removed": lambda disk, log: disk.remove_file(log.segments[0].path),
+    "the segment is replaced": replace_with_a_copy,
+    "the journal is removed": lambda disk, _log: disk.remove_file(JOURNAL),
+}
+
+
+@pytest.mark.parametrize("accident", PARTS)
+def test_acknowledgements_stop_within_seconds_if_only_a_file_that_takes_records_is_gone(accident):
+    async def story(sim):
+        host, manager, log = await journaled(sim, checkpoint_ms="10m")
+        await asyncio.sleep(2.5)
+        PARTS[accident](host.disk, log)
+        await acknowledge(manager, log, b"x")
+        await asyncio.sleep(1)
+        with pytest.raises(StorageFailedError, match="was deleted, moved, replaced"):
+            await acknowledge(manager, log, b"y")
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_the_journal_restores_what_was_written_to_a_replaced_segment(sim):
+    host, manager, log = await journaled(sim, checkpoint_ms="10m")
+    replace_with_a_copy(host.disk, log)
+    await acknowledge(manager, log, b"x")
+    await asyncio.sleep(2)
+    await manager.stop()
+    expect(await host.start(), RECORDS + 1)

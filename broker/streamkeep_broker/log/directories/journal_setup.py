@@ -18,6 +18,7 @@ from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal.file import JournalFile, create_journal, ring_blocks
 from streamkeep_broker.log.journal.format import (
     BROKEN_JOURNAL_NAME,
+    BROKEN_SUFFIX,
     JOURNAL_NAME,
     RETIRED_JOURNAL_NAME,
     Header,
@@ -96,7 +97,7 @@ class JournalSetup:
             return
         await log_dir.note_journal(exists=False)
         is_broken = header is None and not log_dir.claim.was_stopped_cleanly
-        await log_dir.volume.run_blocking(partial(_remove, self._disk, log_dir.path, is_broken=is_broken))
+        await log_dir.volume.run_blocking(partial(_remove, self._disk, log_dir, is_broken=is_broken))
 
     async def _use(self, log_dir: OpenDirectory, header: Header) -> None:
         volume = log_dir.volume
@@ -122,8 +123,11 @@ def _retired(log_dir: OpenDirectory) -> None:
     log_dir.journal = None
 
 
-def _remove(disk: Disk, directory: Path, *, is_broken: bool) -> None:
+def _remove(disk: Disk, log_dir: OpenDirectory, *, is_broken: bool) -> None:
+    directory = log_dir.path
     if is_broken and disk.exists(directory / JOURNAL_NAME):
+        if disk.exists(directory / BROKEN_JOURNAL_NAME):  # its records may not have been restored yet
+            disk.rename(directory / BROKEN_JOURNAL_NAME, log_dir.free_name(JOURNAL_NAME, BROKEN_SUFFIX))
         disk.rename(directory / JOURNAL_NAME, directory / BROKEN_JOURNAL_NAME)
     else:
         disk.remove_file(directory / JOURNAL_NAME)

@@ -305,13 +305,14 @@ class Journal:
         except Exception as error:
             self._fail(error)
 
-    async def empty(self) -> None:
-        """Pass all further flushes to the flusher, and free every entry unless the disk fails."""
+    async def stop(self, *, frees_entries: bool) -> None:
+        """Pass all further flushes to the flusher. With `frees_entries`, free all unless the disk fails."""
         self._is_open = False
         self._hand_over()
         try:
             await _ended(self._forgetting)
-            await self.checkpoint()
+            if frees_entries:
+                await self.checkpoint()
             await _ended(self._retiring)
         finally:
             await cancel_and_wait(self._forgetting, self._checkpointing, self._retiring)

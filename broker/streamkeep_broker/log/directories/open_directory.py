@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 from streamkeep_broker.log.directories.directory import LogDirectory
@@ -26,7 +27,8 @@ from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MIS
 from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
-from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
+from streamkeep_broker.log.journal.file import is_retired
+from streamkeep_broker.log.journal.format import JOURNAL_NAME, MAX_ITEM_BYTES
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER
@@ -36,7 +38,7 @@ from streamkeep_broker.log.segment.segment_files import read_largest
 from streamkeep_broker.log.segment.segments import RemovedSegment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
 from streamkeep_common.seams import Disk
-from streamkeep_common.seams.claimed_disk import ClaimedDisk
+from streamkeep_common.seams.claimed_disk import ClaimedDisk, check_written
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 
@@ -94,6 +96,8 @@ class OpenDirectory:
         self._leaving: dict[str, bool] = {}
         """The logs that are being removed, by name, and whether their directories have been renamed."""
         self._removal_is_awaited = False
+        self._unchecked: dict[PartitionLog, None] = {}
+        """The logs that have been written since `check_claim` last saw their files, in that order."""
 
     @property
     def path(self) -> Path:
@@ -148,17 +152,36 @@ class OpenDirectory:
             self.orphaned = [name for name in self.orphaned if name not in gone]
 
     async def check_claim(self) -> None:
-        """Take the directory offline if its path no longer leads to it. Open files would not show that."""
+        """Take the directory offline if it, or a file that takes records, is no longer at its path.
+
+        Open files would not show that.
+        """
         try:
             await self.volume.run_blocking(partial(self._disk.check, self.path))
+            self._check_written_files()
         except OSError as error:
             if self.directory.failed("A check of", error):
                 self.volume.on_change(self.directory)
+
+    def _check_written_files(self) -> None:
+        # On the event loop, no log changes meanwhile. The kernel has the inodes of these files in memory.
+        if self.journal is not None:
+            try:
+                check_written(self._disk, self.path / JOURNAL_NAME)
+            except OSError:
+                if not is_retired(self._disk, self.path):
+                    raise
+        for log in list(islice(self._unchecked, LOGS_PER_TURN)):
+            del self._unchecked[log]
+            active = log.segments[-1]
+            if active.size and self.logs.get(log.path.name) is log and not log.is_suspended:
+                check_written(self._disk, active.path, active.size)
 
     # --- writing ---
 
     def wrote(self, log: PartitionLog, size: int) -> None:
         """Count `size` appended bytes against the directory's free space and the disk's flush backlog."""
+        self._unchecked[log] = None
         if self.directory.wrote(size):
             self.volume.on_change(self.directory)
         if log.settings.durability == "os":
@@ -411,7 +434,8 @@ class OpenDirectory:
     async def stop(self) -> None:
         """Flush and close every log, and write the clean-shutdown marker if all of that succeeds."""
         if self.journal is not None:
-            await self.journal.empty()
+            # An offline directory's segments may not be the files that were written, so its entries are kept.
+            await self.journal.stop(frees_entries=not self.directory.is_offline)
         self.flush_unhurried()
         await self.volume.flusher.settle()
         if self.journal is not None:

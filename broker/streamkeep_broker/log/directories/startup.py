@@ -28,7 +28,7 @@ from streamkeep_broker.log.directories.partition_name import (
     parse_directory_name,
 )
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
-from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME, RETIRED_JOURNAL_NAME
+from streamkeep_broker.log.journal.format import BROKEN_SUFFIX, JOURNAL_NAME, RETIRED_JOURNAL_NAME
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.sealed_text import BrokenSealError
@@ -177,7 +177,7 @@ def list_logs(disk: Disk, path: Path) -> Found:
                 path / name,
                 why,
             )
-        elif name == BROKEN_JOURNAL_NAME:
+        elif name.endswith(BROKEN_SUFFIX):
             _logger.warning(
                 "%s is a damaged journal that is no longer used; copy the records that no replica has with "
                 "`streamctl log restore --journal`, then remove it",

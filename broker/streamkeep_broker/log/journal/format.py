@@ -16,8 +16,9 @@ from typing import NamedTuple
 from crc32c import crc32c
 
 JOURNAL_NAME = "journal"
-BROKEN_JOURNAL_NAME = "journal.broken"
-"""The name under which the latest damaged journal is kept for inspection."""
+BROKEN_SUFFIX = ".broken"
+BROKEN_JOURNAL_NAME = JOURNAL_NAME + BROKEN_SUFFIX
+"""The name under which the latest damaged journal is kept. Earlier ones get a number before the suffix."""
 RETIRED_JOURNAL_NAME = "journal.retired"
 """An empty marker: if the journal is missing, it was removed on a full disk when no log depended on it."""
 
