@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import overrides_in
 from streamkeep.client import Client
 from streamkeep.compacted import load
@@ -100,7 +100,7 @@ async def read_from(client: Client, topic: str) -> Rows:
         return {}
 
 
-async def untiered_own_topics(client: Client, admin: Admin) -> list[str]:
+async def untiered_own_topics(client: Client, admin: ClusterAdmin) -> list[str]:
     """Return the untiered topics of the registry, Streams, Connect and queues that have no `tier` set."""
     topics = {it.name: it for it in await admin.describe_topics() if it.mirror.state not in MIRROR_STATES}
     wanted = {name for name, each in topics.items() if not each.internal and _is_left_off(each)}

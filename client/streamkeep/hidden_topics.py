@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError, TopicExistsError
 
 ADVICE = "Check the ACLs of this principal: streamctl acl list. The audit log records the refusal."
 
 
-async def may_be_hidden(admin: Admin, topic: str) -> bool:
+async def may_be_hidden(admin: ClusterAdmin, topic: str) -> bool:
     """Return whether a topic that was reported as unknown may exist but be hidden by an ACL."""
     # A hidden topic gets the same error as a missing one. A dry run of creating the topic tells them apart,
     # if this client is allowed to create it.

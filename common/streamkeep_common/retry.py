@@ -30,13 +30,18 @@ class RetryPolicy:
         assert 0 < self.first_wait_ms <= self.max_wait_ms, "first_wait_ms must be from 1 to max_wait_ms"
         assert self.budget_ms >= 0, "budget_ms must not be negative"
 
+    def wait_s(self, earlier_failures: int, rng: random.Random) -> float:
+        """Return the seconds to wait after a failure, which double with each earlier one up to the maximum.
+
+        The result is a random 50% to 100% of that value, so that clients that failed together do not retry
+        together.
+        """
+        longest_ms = min(self.max_wait_ms, self.first_wait_ms << min(earlier_failures, 30))
+        return longest_ms * rng.uniform(0.5, 1.0) / 1_000
+
 
 class Backoff:
-    """The delays between attempts, which double up to the policy's maximum.
-
-    Each actual delay is a random 50% to 100% of that value, so that clients that failed together do not retry
-    together.
-    """
+    """Counts consecutive failures, and gives the policy's delay after each."""
 
     def __init__(self, policy: RetryPolicy, rng: random.Random) -> None:
         self._policy = policy
@@ -45,10 +50,8 @@ class Backoff:
 
     def next_wait_s(self) -> float:
         """Count one more failure, and return the seconds to wait before the next attempt."""
-        doublings = min(self._failures, 30)
         self._failures += 1
-        longest_ms = min(self._policy.max_wait_ms, self._policy.first_wait_ms << doublings)
-        return longest_ms * self._rng.uniform(0.5, 1.0) / 1_000
+        return self._policy.wait_s(self._failures - 1, self._rng)
 
     def reset(self) -> None:
         """Reset the backoff delay to its initial value, after a success."""

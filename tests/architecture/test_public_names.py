@@ -81,3 +81,9 @@ print([name for name in ("asyncio", "streamkeep.consumer", "streamkeep.admin") i
 def test_a_program_loads_of_the_sdk_what_it_uses() -> None:
     loaded = subprocess.run([sys.executable, "-c", LOADED], capture_output=True, text=True, check=True)
     assert loaded.stdout.splitlines() == ["[]", "['asyncio']"]
+
+
+def test_the_base_of_admin_keeps_its_released_name() -> None:
+    module = importlib.import_module("streamkeep.admin.admin")
+    assert module.Admin is module.ClusterAdmin
+    assert issubclass(streamkeep.Admin, module.Admin)

@@ -13,6 +13,7 @@ import pytest
 
 from streamkeep import Password, Token
 from streamkeep_common import methods
+from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams import Headers, Status
 from streamkeep_common.security import login, renewal, token_source
 from streamkeep_common.security.renewal import renewal_wait_s
@@ -31,7 +32,8 @@ def eager(monkeypatch):
     """Clients try to renew all the time."""
     for module in (renewal, token_source):
         monkeypatch.setattr(module, "renewal_wait_s", lambda left_s: math.inf if math.isinf(left_s) else 0.02)
-    for name in ("FIRST_RETRY_S", "LONGEST_RETRY_S", "MIN_HEDGE_DELAY_S", "MAX_HEDGE_DELAY_S"):
+    monkeypatch.setattr(token_source, "RETRY", RetryPolicy(first_wait_ms=50, max_wait_ms=50))
+    for name in ("MIN_HEDGE_DELAY_S", "MAX_HEDGE_DELAY_S"):
         monkeypatch.setattr(token_source, name, 0.05)
 
 

@@ -21,6 +21,7 @@ from streamkeep_broker.tier.uploading import Upload
 from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError
 from streamkeep_common.tier.manifests import Part
@@ -30,11 +31,10 @@ from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, TierManife
 
 STALE_MANIFEST_S = 30.0
 """How long a manifest may list deleted objects before it is rewritten, unless the delete delay is shorter."""
-FIRST_RETRY_S = 0.5
-LAST_RETRY_S = 15.0
-LEASED_RETRY_S = 1.0
-"""The longest wait between attempts while a backup is waiting for uploads."""
-GONE_RETRY_S = 600.0
+RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=15_000)
+LEASED_RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=1_000)
+"""The waits between attempts while a backup is waiting for uploads."""
+GONE_RETRY = RetryPolicy(first_wait_ms=600_000, max_wait_ms=600_000)
 """The wait before a leader looks again for records that were gone, which may mean reading every object."""
 
 _logger = logging.getLogger(__name__)
@@ -147,10 +147,10 @@ class Uploader:
             if not leading.failures and tier.leading() is leading:
                 _logger.warning("could not upload %s, will retry: %s", tier.log.name, error)
             leading.problem = str(error)
-            longest_s = LEASED_RETRY_S if tier.is_leased else LAST_RETRY_S
-            wait_s = min(FIRST_RETRY_S * 2 ** min(leading.failures, 10), longest_s)
-            wait_s = GONE_RETRY_S if isinstance(error, _GoneError) else wait_s
-            leading.retry_at_s = self.clock.monotonic() + wait_s * self.rng.uniform(0.5, 1.0)
+            policy = (
+                GONE_RETRY if isinstance(error, _GoneError) else LEASED_RETRY if tier.is_leased else RETRY
+            )
+            leading.retry_at_s = self.clock.monotonic() + policy.wait_s(leading.failures, self.rng)
             leading.failures += 1
         else:
             leading.problem, leading.failures, leading.due_since_s = "", 0, None

@@ -1,4 +1,4 @@
-"""The admin client of one cluster. `streamkeep.Admin` adds the methods for mirror links to it.
+"""The base of `streamkeep.Admin`: all its methods but those for tiered storage and mirror links.
 
 Most results are protobuf messages, such as those defined in coordinator.proto and broker.proto. Methods for
 several items report an error for each item (`Outcomes`); methods for one item raise it.
@@ -225,7 +225,7 @@ _logger = get_logger(__name__)
 HIGH_WATERMARK = -1
 
 
-class Admin:
+class ClusterAdmin:
     """Manages topics, groups, transactions, replicas, access control and the coordinator quorum.
 
     `bootstrap` names coordinators ("host:port", comma-separated or as a list), or is a `Client` to share.
@@ -1684,3 +1684,7 @@ def _group_names(groups: Iterable[str]) -> list[str]:
     if isinstance(groups, str):
         raise TypeError(f"groups takes a list of names, such as [{groups!r}]")
     return list(groups)
+
+
+Admin = ClusterAdmin
+"""The name under which releases up to 0.2.0 had the class."""

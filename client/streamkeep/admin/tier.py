@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from streamkeep.admin.admin import Admin as ClusterAdmin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.tier_repair import TierReport, only_in_bucket, planned, repair
 from streamkeep.admin.tier_status import TierStatus, tier_status
 from streamkeep.coordinators import Target
@@ -200,6 +200,7 @@ class TierAdmin(ClusterAdmin):
                 described,
                 self._current_tier,
                 clock=self._client.clock,
+                rng=self._client.rng,
                 deep=deep,
                 on_progress=on_progress or (lambda _done, _total: None),
             )

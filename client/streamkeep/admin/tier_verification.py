@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from streamkeep_common.errors import UnavailableError
+from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.bucket import (
     Bucket,
     BucketDeniedError,
@@ -29,7 +31,9 @@ from streamkeep_proto.v1.tier_pb2 import TierEntry, TierMarker
 T = TypeVar("T")
 
 _AT_A_TIME: Final = 4
-_RETRY_WAITS_S: Final = (0.2, 1.0, 3.0)
+_RETRY: Final = RetryPolicy(first_wait_ms=800, max_wait_ms=3_000)
+_RETRIES: Final = 3
+"""A count and not a time budget, which one request that times out would use up."""
 _ROUNDS: Final = 3
 _FAULTS: Final = (ObjectMissingError, ObjectDamagedError, DamagedObjectError)
 
@@ -74,6 +78,7 @@ class Verifier:
         current: Callable[[TopicTier], Awaitable[TopicTier | None]],
         *,
         clock: Clock,
+        rng: random.Random,
         deep: bool,
         on_progress: Callable[[int, int], None],
     ) -> None:
@@ -81,6 +86,7 @@ class Verifier:
         self._described = described
         self._current = current
         self._clock = clock
+        self._rng = rng
         self._on_progress = on_progress
         self._folder = described.store.folder or described.cluster_id
         self._result = TierVerification(bucket.url, deep)
@@ -196,7 +202,7 @@ class Verifier:
         self._result.unknown_folders = [f"{self._folder}/{each}" for each in folders if each not in known]
 
     async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
-        waits_s = iter(_RETRY_WAITS_S)
+        waits_s = (_RETRY.wait_s(failures, self._rng) for failures in range(_RETRIES))
         while True:
             try:
                 return await request()

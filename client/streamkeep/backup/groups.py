@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError
 from streamkeep.client import Client
@@ -19,7 +19,7 @@ from streamkeep_proto.v1.groups_pb2 import GroupInfo
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
 
-async def check_groups(admin: Admin, point: RestorePoint) -> None:
+async def check_groups(admin: ClusterAdmin, point: RestorePoint) -> None:
     """Raise BackupError if one of the groups is running, or its name is in use for something else."""
     described = await admin.describe_groups([each.group for each in point.groups])
     obstacles: dict[str, list[str]] = {}
@@ -40,7 +40,7 @@ async def check_groups(admin: Admin, point: RestorePoint) -> None:
         )
 
 
-async def _obstacle(admin: Admin, wanted: GroupPoint, found: GroupInfo | StreamkeepError) -> str:
+async def _obstacle(admin: ClusterAdmin, wanted: GroupPoint, found: GroupInfo | StreamkeepError) -> str:
     name, is_queue = wanted.group, wanted.HasField("queue")
     if isinstance(found, StreamkeepError) and not isinstance(found, UnknownGroupError):
         raise found

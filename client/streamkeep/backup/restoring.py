@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings, groups, plans, tiers, units
 from streamkeep.backup import topics as mirrors
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
@@ -277,7 +277,9 @@ class _Restore:
         return TopicPartition(self._names[partition.topic], partition.partition)
 
 
-async def _restore_access(admin: Admin, backup: Backup, report: RestoreReport, *, dry_run: bool) -> None:
+async def _restore_access(
+    admin: ClusterAdmin, backup: Backup, report: RestoreReport, *, dry_run: bool
+) -> None:
     """Add the ACLs, and the quotas of those who have none. A dry run checks that this is allowed."""
     acls, quotas = [acl_from_record(each) for each in backup.stored.acls], backup.stored.quotas
     for start in range(0, len(acls), ACLS_AT_A_TIME):

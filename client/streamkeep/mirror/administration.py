@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.config import KAFKA_SCHEME, STATE_PREFIX, check_link_name, is_link_name
@@ -34,14 +34,14 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 
 
-async def list_links(admin: Admin, client: Client) -> list[MirrorStatus]:
+async def list_links(admin: ClusterAdmin, client: Client) -> list[MirrorStatus]:
     """Return the status of every link that copies into the cluster, sorted by name."""
     topics = [each.name for each in await admin.list_topics() if each.name.startswith(STATE_PREFIX)]
     names = filter(is_link_name, (each.removeprefix(STATE_PREFIX) for each in topics))
     return [await describe_link(admin, client, name) for name in names]
 
 
-async def describe_link(admin: Admin, client: Client, name: str) -> MirrorStatus:
+async def describe_link(admin: ClusterAdmin, client: Client, name: str) -> MirrorStatus:
     """Return the status of a link. Raises UnknownTopicError if the cluster is not the link's destination."""
     check_link_name(name)
     try:
@@ -62,7 +62,7 @@ async def describe_link(admin: Admin, client: Client, name: str) -> MirrorStatus
 
 
 async def delete_link(
-    admin: Admin, client: Client, name: str, *, delete_topics: bool, validate_only: bool
+    admin: ClusterAdmin, client: Client, name: str, *, delete_topics: bool, validate_only: bool
 ) -> list[str]:
     """Delete a stopped link's state and, with `delete_topics`, its read-only mirror topics. Returns the names
     of those topics.
@@ -127,7 +127,7 @@ async def skip_record(client: Client, name: str, partition: TopicPartition, offs
 
 
 async def _state_of(client: Client, name: str) -> LinkState:
-    await describe_link(Admin(client), client, name)
+    await describe_link(ClusterAdmin(client), client, name)
     return await read_state(client, name, wait=False)
 
 
@@ -141,7 +141,7 @@ async def _mirrors(client: Client, name: str, topics: Collection[str]) -> list[T
     return [found[each] for each in sorted(set(topics))]
 
 
-async def _count_processes(admin: Admin, name: str) -> int:
+async def _count_processes(admin: ClusterAdmin, name: str) -> int:
     group = (await admin.describe_groups([state_name(name)]))[state_name(name)]
     if isinstance(group, UnknownGroupError):
         return 0

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.coordinators import Target
 from streamkeep.offsets import Isolation, OffsetQuestion
@@ -82,9 +82,9 @@ async def topics_of_link(client: Client, link: str) -> dict[str, TopicInfo]:
     return await describe_topics(client, lambda each: each.link == link)
 
 
-def admin_of(client: Client) -> Admin:
+def admin_of(client: Client) -> ClusterAdmin:
     """Return an admin that shares the client's connections and request timeout."""
-    return Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+    return ClusterAdmin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
 
 
 async def offsets_of(

@@ -8,7 +8,7 @@ import asyncio
 from contextlib import suppress
 from typing import Literal
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.dead_letters import PREFIX, TOPIC_SETTINGS, TRUNCATED, send_dead_letter
 from streamkeep.producer.producer import Producer
@@ -123,7 +123,7 @@ class LetterWriter:
         Otherwise a letter needs the current time, so that it stays for the topic's whole retention.
         """
         try:
-            async with asyncio.timeout(_SETTINGS_S), Admin(self._client) as admin:
+            async with asyncio.timeout(_SETTINGS_S), ClusterAdmin(self._client) as admin:
                 settings = await admin.describe_topic_settings(self._topic)
         except (StreamkeepError, TimeoutError):
             return False
@@ -134,7 +134,7 @@ class LetterWriter:
         """Create the dead-letter topic unless it exists. Its existence is checked first, because a worker may
         be allowed to write to the topic but not to create it.
         """
-        async with Admin(self._client) as admin:
+        async with ClusterAdmin(self._client) as admin:
             try:
                 await admin.describe_topic(self._topic)
             except UnknownTopicError:

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, get_args
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.queues import earlier_letters
 from streamkeep.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
@@ -129,7 +129,7 @@ class QueueMember:
     async def join(self) -> None:
         """Join the queue, unless the member has already joined, and wait until the broker accepts it."""
         if self._maintaining is None:
-            async with Admin(self.client) as admin:
+            async with ClusterAdmin(self.client) as admin:
                 self._request.queue.topic_id = (await admin.describe_topic(self._definition.topic)).topic_id
             if letters := await earlier_letters(self.client, self.queue, self._definition.dead_letters):
                 self._request.queue.earlier_letters.CopyFrom(letters)

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, NamedTuple, TypeVar
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.registry.errors import Code, RequestError
 from streamkeep.registry.state import GLOBAL
@@ -134,7 +134,7 @@ class Gate:
     """
 
     def __init__(self, client: Client, log_in: LogIn) -> None:
-        self._admin = Admin(client)
+        self._admin = ClusterAdmin(client)
         self._log_in = log_in
         self._attempts = LoginAttempts(client.clock)
         self._salt = client.rng.randbytes(16)

@@ -7,7 +7,7 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.registry.access import Gate
 from streamkeep.registry.application import Application
@@ -50,7 +50,7 @@ async def serving(client: Client, options: RegistryOptions) -> AsyncIterator[str
 
 
 async def _check_cluster(client: Client, options: RegistryOptions) -> None:
-    admin = Admin(client)
+    admin = ClusterAdmin(client)
     level = (await admin.describe_cluster()).feature_level
     needed = SUBJECT_ACLS_FEATURE_LEVEL if options.login else TRANSACTIONS_FEATURE_LEVEL
     if level < needed:

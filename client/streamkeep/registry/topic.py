@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.compacted import load
 from streamkeep.coordinators import Target
@@ -68,12 +68,14 @@ async def ensure_topic(client: Client) -> None:
             "--set cleanup_policy=compact`, and import the old schemas before clients use the registry.",
         )
     with suppress(TopicExistsError):
-        await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS, prefer_tier=True)
+        await ClusterAdmin(client).create_topic(
+            SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS, prefer_tier=True
+        )
 
 
 async def _has_had_a_writer(client: Client) -> bool:
     try:
-        await Admin(client).describe_transaction(SCHEMAS_TOPIC)
+        await ClusterAdmin(client).describe_transaction(SCHEMAS_TOPIC)
     except UnknownTransactionalIdError:
         return False
     return True
@@ -102,7 +104,7 @@ async def standing_of(client: Client) -> Standing:
             f"the topic {SCHEMAS_TOPIC} needs cleanup_policy=compact and 1 partition, but has "
             f"cleanup_policy={policy} and {len(topic.partitions)}"
         )
-    cluster = await Admin(client).describe_cluster()
+    cluster = await ClusterAdmin(client).describe_cluster()
     if cluster.stale:
         raise NoQuorumError("the coordinators have no quorum")
     era = Era(cluster.cluster_id, cluster.cluster_epoch, topic.mirror.generation)
@@ -110,7 +112,7 @@ async def standing_of(client: Client) -> Standing:
 
 
 async def has_mirrored_topics(client: Client) -> bool:
-    return any(each.link for each in await Admin(client).list_topics())
+    return any(each.link for each in await ClusterAdmin(client).list_topics())
 
 
 async def lost_schemas(client: Client) -> dict[int, StoredSchema]:

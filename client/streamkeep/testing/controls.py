@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Protocol
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.admin.tier import TierAdmin
 from streamkeep.client import Client
@@ -281,7 +281,7 @@ class Controls:
 
     async def _until_led(self, topic_partition: TopicPartition, timeout_s: float) -> None:
         """Wait until the partition's leader responds. Raises TimeoutError with the last error."""
-        admin = Admin(self._running_client(), request_timeout_ms=int(timeout_s * 1_000))
+        admin = ClusterAdmin(self._running_client(), request_timeout_ms=int(timeout_s * 1_000))
         answer = (await admin.list_offsets({topic_partition: "latest"}))[topic_partition]
         if isinstance(answer, StreamkeepError):
             raise TimeoutError(f"{topic_partition} has no leader after {timeout_s:g} s: {answer}") from answer
@@ -296,8 +296,8 @@ class Controls:
             known = ", ".join(map(str, self._servers.brokers))
             raise ClusterError(f"there is no broker {number}: the cluster has {known}")
 
-    def _admin(self) -> Admin:
-        return Admin(self._running_client())
+    def _admin(self) -> ClusterAdmin:
+        return ClusterAdmin(self._running_client())
 
     def _new_client(self) -> Client:
         """Return a new client, whose cache cannot hold a topic that has since been deleted or recreated."""

@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.errors import UnsupportedFeatureError
@@ -39,7 +39,7 @@ async def logged_in(
             bootstrap, request_timeout_ms=timeout_ms, tls=without_identity(tls), credentials=credentials
         )
         await on_failure.enter_async_context(client)
-        caller = await Admin(client, request_timeout_ms=timeout_ms).who_am_i()
+        caller = await ClusterAdmin(client, request_timeout_ms=timeout_ms).who_am_i()
         if caller.mechanism not in ("scram", "oidc"):
             raise UnsupportedFeatureError(
                 "cannot log in, because the cluster does not check passwords or tokens",

@@ -6,9 +6,11 @@ import asyncio
 import base64
 import json
 import math
+import random
 from typing import Final
 
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.seams import Clock, RpcError, Status
 from streamkeep_common.security.credentials import Token, UnusableSecretError
 from streamkeep_common.security.renewal import renewal_wait_s
@@ -18,8 +20,7 @@ MIN_HEDGE_DELAY_S: Final = 1.0
 MAX_HEDGE_DELAY_S: Final = 10.0
 """The longest that a token request may take before a second request is started alongside it."""
 REQUEST_TIMEOUT_S: Final = 60.0
-FIRST_RETRY_S: Final = 0.1
-LONGEST_RETRY_S: Final = 2.0
+RETRY: Final = RetryPolicy(first_wait_ms=100, max_wait_ms=2_000)
 
 _PROGRAMMING_ERRORS: Final = (
     UnusableSecretError,
@@ -50,7 +51,7 @@ class TokenSource:
         self._asking = asyncio.Lock()
         self._requests: set[asyncio.Task[str | Exception]] = set()
         self._failure: RpcError | None = None
-        self._retry_wait_s = FIRST_RETRY_S
+        self._backoff = Backoff(RETRY, random.SystemRandom())
         self._retry_s = -math.inf
 
     def remaining_s(self, token: str) -> float:
@@ -96,7 +97,8 @@ class TokenSource:
         outcome = await self._first_answer()
         if isinstance(outcome, Exception):
             raise self._failed(outcome) from outcome
-        self._failure, self._retry_wait_s = None, FIRST_RETRY_S
+        self._failure = None
+        self._backoff.reset()
         if outcome != self.latest:
             self._note_clock_error(outcome)
         self.latest = outcome
@@ -161,8 +163,7 @@ class TokenSource:
         self._failure = RpcError(
             Status.UNAUTHENTICATED if is_programming_error else Status.UNAVAILABLE, f"no token: {reason}"
         )
-        self._retry_s = self._clock.monotonic() + self._retry_wait_s
-        self._retry_wait_s = min(2 * self._retry_wait_s, LONGEST_RETRY_S)
+        self._retry_s = self._clock.monotonic() + self._backoff.next_wait_s()
         return self._failure
 
     def _note_clock_error(self, token: str) -> None:

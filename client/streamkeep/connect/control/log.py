@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.connect.control.state import Changes, ControlState
@@ -61,7 +61,7 @@ class ControlLog:
 
     async def warn_if_hidden(self) -> None:
         """Log a warning if ACLs may be hiding the topic that lists the connectors."""
-        if not self._is_assigned and await may_be_hidden(Admin(self.client), CONTROL_TOPIC):
+        if not self._is_assigned and await may_be_hidden(ClusterAdmin(self.client), CONTROL_TOPIC):
             await self.catch_up()  # Another process may have just created it.
             if not self._is_assigned:
                 _logger.warning(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import TopicSpec
@@ -35,8 +35,8 @@ async def ensure_connect_topics(client: Client) -> None:
     wrong partition count, or a cleanup policy under which offsets would expire."""
     for name, spec in _SPECS.items():
         await ensure_topic(client, name, spec)
-        (topic,) = await Admin(client).describe_topics([name])
-        policy = (await Admin(client).describe_topic_settings(name))["cleanup_policy"].value
+        (topic,) = await ClusterAdmin(client).describe_topics([name])
+        policy = (await ClusterAdmin(client).describe_topic_settings(name))["cleanup_policy"].value
         if (len(topic.partitions), policy) != (spec.partitions, "compact"):
             raise Refused(
                 f"the topic {name} needs cleanup_policy=compact and a partition count of {spec.partitions}"
@@ -44,7 +44,7 @@ async def ensure_connect_topics(client: Client) -> None:
 
 
 async def topic_exists(client: Client, name: str) -> bool:
-    (topic,) = await Admin(client).describe_topics([name])
+    (topic,) = await ClusterAdmin(client).describe_topics([name])
     try:
         raise_if_error(topic.error)
     except UnknownTopicError:
@@ -58,7 +58,7 @@ async def ensure_topic(client: Client, name: str, spec: TopicSpec, replication_f
     """
     if not await topic_exists(client, name):
         with suppress(TopicExistsError):
-            await Admin(client).create_topic(
+            await ClusterAdmin(client).create_topic(
                 name,
                 partitions=spec.partitions,
                 replication_factor=replication_factor,
@@ -69,6 +69,6 @@ async def ensure_topic(client: Client, name: str, spec: TopicSpec, replication_f
 
 async def members_of(client: Client, group: str) -> list[MemberInfo]:
     try:
-        return list((await Admin(client).describe_groups([group])).values_or_raise()[group].members)
+        return list((await ClusterAdmin(client).describe_groups([group])).values_or_raise()[group].members)
     except UnknownGroupError:
         return []

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Source
 from streamkeep.connect.control.topics import ensure_topic
 from streamkeep.connect.records import Record, TopicSpec
@@ -125,7 +125,7 @@ class SourceOutput:
             _logger.warning("%s: %s", context.name, warning)
 
     async def _read_rules(self, topic: str) -> TopicRules:
-        settings = await Admin(self._client).describe_topic_settings(topic)
+        settings = await ClusterAdmin(self._client).describe_topic_settings(topic)
         policy = settings["cleanup_policy"].value
 
         def bound_ms(name: str) -> float:

@@ -11,7 +11,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.control.state import CLEANUP, Status
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.settings.factory import Factory
@@ -125,7 +125,9 @@ class Task:
 
 async def delete_offsets(runtime: Runtime) -> None:
     if runtime.definition.reads_topics:
-        for error in (await Admin(runtime.client).delete_groups([runtime.definition.group])).failed.values():
+        for error in (
+            await ClusterAdmin(runtime.client).delete_groups([runtime.definition.group])
+        ).failed.values():
             # A hung task may keep the group alive. Its offsets carry the old id, and are ignored.
             if not isinstance(error, UnknownGroupError | GroupNotEmptyError):
                 raise error

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from typing import NamedTuple
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.mirror import planning
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.copying.destination import Destination
@@ -61,7 +61,7 @@ class AclCopier:
         self._config = config
         self._source = source
         self._destination = destination
-        self._admin = Admin(destination.client)
+        self._admin = ClusterAdmin(destination.client)
         self._write = write
         self._stored = self._known = KnownAcls.of(destination.state.acls)
         self._read_ms = 0

@@ -14,7 +14,7 @@ from contextlib import aclosing, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple, Self
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.config import DIVERGED_SUFFIX
@@ -114,7 +114,7 @@ class LogReader:
         """Raise OffsetOutOfRangeError if the log ends before `end_offset`. Without this check, reading up to
         that offset would wait forever.
         """
-        listed = await Admin(self.client).list_offsets({partition: "latest"})
+        listed = await ClusterAdmin(self.client).list_offsets({partition: "latest"})
         if (latest := listed.values_or_raise()[partition].offset) < end_offset:
             raise OffsetOutOfRangeError(
                 f"{partition} was truncated from offset {end_offset} to {latest} while it was being read",
@@ -206,7 +206,7 @@ async def find_tail(
     """
     if offset >= end_offset:
         return Tail(offset)
-    listed = await Admin(logs.client).list_offsets({partition: "earliest"})
+    listed = await ClusterAdmin(logs.client).list_offsets({partition: "earliest"})
     log_start = listed.values_or_raise()[partition].offset
     lowest = log_start if stable_offset is None or stable_offset > offset else max(log_start, stable_offset)
     start = max(log_start, offset if stable_offset is None else min(stable_offset, offset))
@@ -238,7 +238,7 @@ class DivergedWriter:
     def __init__(self, logs: LogReader) -> None:
         self._logs = logs
         self._client = logs.client
-        self._admin = Admin(logs.client)
+        self._admin = ClusterAdmin(logs.client)
         self._producer: Producer[bytes, bytes] | None = None
         self._prepared: set[str] = set()
         self._preparing = asyncio.Lock()

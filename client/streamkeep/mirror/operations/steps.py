@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, Self
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
@@ -183,7 +183,7 @@ async def _with_open_transactions(client: Client, partitions: list[TopicPartitio
     return [each for each in partitions if stable[each] < ends[each]]
 
 
-async def _abort_transactions(admin: Admin, partitions: list[TopicPartition]) -> list[str]:
+async def _abort_transactions(admin: ClusterAdmin, partitions: list[TopicPartition]) -> list[str]:
     aborted = []
     for each in await admin.list_open_transactions(partitions):
         if each.transactional_id is None:

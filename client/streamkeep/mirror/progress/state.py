@@ -9,7 +9,7 @@ from itertools import zip_longest
 
 from google.protobuf.message import DecodeError, Message
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
@@ -154,10 +154,10 @@ class LinkState:
 async def ensure_state_topic(client: Client, link: str) -> None:
     """Create a link's state topic if it does not exist."""
     try:
-        await Admin(client).describe_topic(state_name(link))
+        await ClusterAdmin(client).describe_topic(state_name(link))
     except UnknownTopicError:
         with suppress(TopicExistsError):
-            await Admin(client).create_topic(state_name(link), partitions=1, settings=_SETTINGS)
+            await ClusterAdmin(client).create_topic(state_name(link), partitions=1, settings=_SETTINGS)
 
 
 async def read_state(client: Client, link: str, *, wait: bool = True) -> LinkState:

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import msgspec
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.compacted import load
 from streamkeep.hidden_topics import ADVICE, may_be_hidden
@@ -38,7 +38,7 @@ class Registry:
     def __init__(self, client: Client, app: str) -> None:
         self.topic = f"{app}.about"
         self._client = client
-        self._admin = Admin(client)
+        self._admin = ClusterAdmin(client)
         self._app = app
 
     async def about(self) -> About | None:

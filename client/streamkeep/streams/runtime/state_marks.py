@@ -15,7 +15,7 @@ from zlib import crc32
 
 import msgspec
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
@@ -105,7 +105,7 @@ def separation_error(app: str, why: str) -> StateError:
     )
 
 
-async def has_committed(admin: Admin, app: str, topics: Iterable[str]) -> bool:
+async def has_committed(admin: ClusterAdmin, app: str, topics: Iterable[str]) -> bool:
     """Return whether the group has offsets in these topics that the application itself has committed."""
     try:
         offsets = (await admin.list_group_offsets([app])).values_or_raise()[app]

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect import Partition, Range, Record, TransactionalSink
 from streamkeep.connect.connectors.sql.engine import translated_errors
 from streamkeep.connect.connectors.sql.settings import Settings
@@ -59,7 +59,7 @@ class Sql(Settings, TransactionalSink):
     async def _routed_topics(self) -> list[str]:
         topics = list(self.context.topics)
         if self.context.topic_pattern and "{" in self.table:
-            admin = Admin(self.context.client)
+            admin = ClusterAdmin(self.context.client)
             listed = await admin.list_topics(pattern=self.context.topic_pattern, internal=False)
             topics += [each.name for each in listed if each.name != self.context.dead_letters]
         return [self.context.routed(topic) for topic in topics]

@@ -8,7 +8,7 @@ from contextlib import aclosing
 from itertools import islice
 from typing import TypeVar
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.connect import Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.engine import rejecting_bad_rows, translated_errors
@@ -166,7 +166,7 @@ class SinkTable(ComparedTable):
 
     async def _initial_end_offsets(self) -> Offsets:
         if self._initial_ends is None:
-            for topic in await Admin(self._client).describe_topics(self.topics):
+            for topic in await ClusterAdmin(self._client).describe_topics(self.topics):
                 for each in topic.partitions:
                     self._ids[TopicPartition(topic.name, each.partition)] = (
                         (topic.mirror.origin_id or topic.topic_id).hex(),
