@@ -548,6 +548,7 @@ SHAPES: Mapping[str, Shape] = {
     "group members": [_GROUP_MEMBER],
     "group lag": _GROUP_LAG,
     "streams run": dict.fromkeys(("read", "written", "late", "failed", "future"), "number"),
+    "streams list": [{"app": "text", "state": "text", "processes": "number?", "inputs": ["text"]}],
     "streams show": {"app": "text", "topology": "text"},
     "streams lag": _GROUP_LAG,
     "streams reset": ["text"],

@@ -176,6 +176,7 @@ def test_a_streams_application_runs_with_the_documented_rules(cluster, admin, as
     Path("word_count.py").write_text(WORD_COUNT)
     as_app("streams run word_count:app --until end")
     assert {each.key: each.value for each in cluster.records("counts")} == {b"to": b"2", b"be": b"1"}
+    assert as_app("streams list -o name").stdout == "word-count\n"
     as_app("streams reset word-count --yes")
 
 

@@ -185,6 +185,7 @@ ASKING = {
     "connect verify": "c",
     "connect worker": "",
     "streams lag": "a",
+    "streams list": "",
     "streams reset": "a --yes",
     "streams run": "examples.messaging:app",
     "streams show": "a",

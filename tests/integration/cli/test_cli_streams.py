@@ -27,6 +27,12 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
         assert list(faults(answer, SHAPES[f"streams {command}"])) == []
         return answer
 
+    def listed():
+        answer = streamctl("streams", "list", "-o", "json").json
+        assert list(faults(answer, SHAPES["streams list"])) == []
+        return [(each["state"], each["inputs"]) for each in answer if each["app"].startswith("seen")]
+
+    streamctl("topic", "create", "seen-not-an-app.about", "--partitions", "1")
     (program := tmp_path / "seen.py").write_text(PROGRAM)
     streamctl("topic", "create", "seen-in", "--partitions", "1")
     with streamctl.start(
@@ -37,11 +43,14 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
                 streamctl.produce("seen-in", line)
                 assert run.stdout.readline() == line
             assert "Stop it first" in streamctl("streams", "reset", "seen", expect=1).err
+            assert listed() == [("running", ["seen-in"])]
         finally:
             run.send_signal(signal.SIGINT)
         totals = json.loads(run.communicate(timeout=TIMEOUT_S)[0])
     assert (run.returncode, totals["read"], list(faults(totals, SHAPES["streams run"]))) == (130, 2, [])
     assert [each["lag"] for each in data("lag")["partitions"] if each["topic"] == "seen-in"] == [0]
+    assert listed() == [("stopped", ["seen-in"])]
+    assert re.search(rb"seen +stopped +0 +seen-in", streamctl("streams", "list").out)
     assert "seen-in (1 partition)" in data("show")["topology"]
     assert "it has seen-in.count" in streamctl("streams", "reset", "seen", "--step", "x", expect=3).err
     assert len(data("reset", "--dry-run")) == 4
@@ -50,6 +59,7 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
         "seen.seen-in.count.state",
     ]
     assert data("reset") == ["seen.offsets", "seen.about"]
+    assert listed() == []
     streamctl("streams", "show", "seen", expect=3)
     streamctl("streams", "lag", "seen", expect=3)
 

@@ -12,15 +12,23 @@ from streamctl.completion import groups as complete_group
 from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
-from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
+from streamctl.invocation import (
+    Invocation,
+    cluster_options,
+    dry_run_option,
+    list_options,
+    pass_invocation,
+    yes_option,
+)
 from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
-from streamctl.watch import WatchedCommand, watch_option
+from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamctl.reports.applications import ApplicationRow
 
 app_argument = click.argument("target", metavar="APP", shell_complete=complete_group)
 
@@ -80,6 +88,24 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
         note(f"{app.name}: {', '.join(f'{count:,} {name}' for name, count in totals.items())}.")
     if signals:
         raise KeyboardInterrupt
+
+
+@streams.command("list", cls=WatchedCommand)
+@watch_option
+@list_options
+@pass_invocation
+def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
+    """List the applications that have run on the cluster, with their processes and input topics.
+
+    The state is unknown if the application's consumer group cannot be described.
+    """
+    from streamctl.reports.applications import applications_table, list_applications
+
+    def show(found: list[ApplicationRow]) -> None:
+        data = [each._asdict() for each in found]
+        emit(invocation, data, applications_table(found), names=[each.app for each in found])
+
+    query_and_show(invocation, watch_s, list_applications, show)
 
 
 @streams.command()
