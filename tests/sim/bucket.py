@@ -25,7 +25,6 @@ from streamkeep_common.seams.bucket import (
     missing_object,
     short_object,
 )
-from streamkeep_common.seams.memory.bucket import folders_of
 from tests.sim.clock import SimClock
 
 READ_TIMEOUT_S = 30.0
@@ -128,7 +127,8 @@ class SimBucket:
         return await self._request("list", prefix, lambda: self._listing(prefix))
 
     async def list_folders(self, folder: str = "") -> list[str]:
-        return folders_of(await self.list_objects(folder), folder)
+        below = (each.name.removeprefix(folder_prefix(folder)) for each in await self.list_objects(folder))
+        return sorted({name.partition("/")[0] for name in below if "/" in name})
 
     async def delete(self, name: str) -> None:
         check_name(name)

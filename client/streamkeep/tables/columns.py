@@ -17,7 +17,7 @@ from streamkeep.consumer.records import Headers
 from streamkeep.datatypes.arrow_values import arrow_type
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Origin
 from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type, published_types
-from streamkeep.datatypes.inference import MAX_MEMBERS, Shape
+from streamkeep.datatypes.inference import Shape
 from streamkeep.datatypes.values import encode
 from streamkeep.tables.formats import Formats
 from streamkeep.tables.notices import Lookalike, Notice, lookalikes
@@ -25,7 +25,6 @@ from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
 
-MAX_INFERRED_FIELDS = MAX_MEMBERS
 RECORD_COLUMNS = ("_partition", "_offset", "_timestamp", "_key", "_value", "_headers")
 TIMESTAMP = pa.timestamp("ms", "UTC")
 HEADERS = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))

@@ -8,8 +8,6 @@ import pytest
 
 from streamkeep_common.seams.bucket import BucketDeniedError, BucketUnavailableError
 from streamkeep_common.seams.buckets.opening import open_bucket
-from streamkeep_common.seams.memory.bucket import MemoryBucket
-from streamkeep_common.seams.real.clock import RealClock
 from tests.sim.bucket import BucketFaults, SimBucket
 from tests.sim.bucket_mutants import MUTANTS, ROOT, after_power_cuts, simulated_folder
 from tests.sim.contracts.bucket import every_scenario, names
@@ -28,11 +26,6 @@ async def opened(url):
 @every_scenario
 def test_the_simulated_bucket(scenario):
     run_simulation(1, lambda simulation: scenario(SimBucket(simulation.rng("bucket"))))
-
-
-@every_scenario
-async def test_the_bucket_in_memory(scenario):
-    await scenario(MemoryBucket(RealClock()))
 
 
 @every_scenario

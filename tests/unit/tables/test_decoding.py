@@ -10,8 +10,9 @@ import pyarrow as pa
 import pytest
 
 from streamkeep import ConsumedBatch, TopicPartition
+from streamkeep.datatypes.inference import MAX_MEMBERS
 from streamkeep.tables import ColumnError, to_arrow
-from streamkeep.tables.columns import MAX_INFERRED_FIELDS, RECORD_COLUMNS, Sample
+from streamkeep.tables.columns import RECORD_COLUMNS, Sample
 from streamkeep.tables.decoding import Decoder
 
 
@@ -142,8 +143,8 @@ def test_deserialized_batches_and_no_batches_can_be_converted() -> None:
 
 def test_the_number_of_inferred_fields_is_bounded() -> None:
     sample = Sample(None)
-    sample.add([], [b'{"k%d": 1}' % n for n in range(MAX_INFERRED_FIELDS + 1)])
-    assert len(sample.columns().schema) == MAX_INFERRED_FIELDS + len(RECORD_COLUMNS)
+    sample.add([], [b'{"k%d": 1}' % n for n in range(MAX_MEMBERS + 1)])
+    assert len(sample.columns().schema) == MAX_MEMBERS + len(RECORD_COLUMNS)
 
 
 @pytest.mark.parametrize("text", [str(10**38), "1e999", "0." + "1" * 39])
