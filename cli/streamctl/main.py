@@ -77,7 +77,7 @@ SECTIONS = {
     "Cluster": {
         "cluster": LazyCommand(
             "streamctl.commands.cluster:cluster",
-            "Describe, initialize, rebalance and upgrade the cluster, and check its health.",
+            "Describe, initialize, rebalance and upgrade the cluster, check its health and set its defaults.",
         ),
         "broker": LazyCommand(
             "streamctl.commands.server.command:broker",

@@ -28,6 +28,7 @@ class ClosedError(StreamkeepError):
 class StoppedError(StreamkeepError):
     """A run that was to process all its input was stopped before it had done so."""
 
+    code = errors_pb2.STOPPED
     advice = "What was finished is stored. Start the program again to process the rest."
 
 

@@ -248,6 +248,8 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """A producer's serializer cannot write a record's key or value; nothing of the record was buffered."""
     TRANSACTION_OUTCOME_UNKNOWN: _ErrorCode.ValueType  # 206
     """A commit was sent and not answered: the transaction is either committed or aborted."""
+    STOPPED: _ErrorCode.ValueType  # 207
+    """A run that was to process all its input was stopped before it had done so."""
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
     """Codes 1-99 concern individual items, 100-199 concern the cluster, and 200 and above are raised by the client
@@ -463,6 +465,8 @@ RECORD_ENCODE: ErrorCode.ValueType  # 205
 """A producer's serializer cannot write a record's key or value; nothing of the record was buffered."""
 TRANSACTION_OUTCOME_UNKNOWN: ErrorCode.ValueType  # 206
 """A commit was sent and not answered: the transaction is either committed or aborted."""
+STOPPED: ErrorCode.ValueType  # 207
+"""A run that was to process all its input was stopped before it had done so."""
 Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final
