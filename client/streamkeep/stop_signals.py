@@ -5,11 +5,12 @@ A child that ignored SIGTERM would survive `multiprocessing.Pool.terminate`, whi
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import FrameType
 from typing import Any
 
@@ -66,8 +67,43 @@ class _Counter:
         self.handler(number, frame)
 
 
+class StopCause:
+    """Finds out whether SIGTERM or Ctrl-C has led a program to stop a run."""
+
+    def __init__(self) -> None:
+        self._is_suspected = False
+
+    def note_stop(self) -> None:
+        """Call this in the thread that stops the run.
+
+        Signals cannot be counted before the run, or if it is in another thread than the main one. A stop by
+        the main thread then counts as a signal if it may be the reaction to one.
+        """
+        if threading.current_thread() is threading.main_thread():
+            is_interrupted = isinstance(sys.exception(), KeyboardInterrupt)
+            self._is_suspected |= is_interrupted or any(map(_is_unwatched, (signal.SIGINT, signal.SIGTERM)))
+
+    @contextmanager
+    def watching(self, *, is_bounded: bool) -> Iterator[Callable[[], bool]]:
+        """Surround a run, and yield a function that says whether it is bounded and a signal has come."""
+        try:
+            with _counting_stop_signals() if is_bounded else nullcontext(bool) as was_counted:
+                yield lambda: is_bounded and (self._is_suspected or was_counted())
+        finally:
+            self._is_suspected = False
+
+
+def _is_unwatched(number: int) -> bool:
+    """Return whether the program has its own handler of this signal, and nothing counts its calls."""
+    handler = signal.getsignal(number)
+    if not callable(handler) or handler in _DEFAULTS or number in _replaced or isinstance(handler, _Counter):
+        return False
+    # `asyncio.run` installs a handler of Ctrl-C in every program, and raises KeyboardInterrupt itself.
+    return not isinstance(getattr(getattr(handler, "func", None), "__self__", None), asyncio.Runner)
+
+
 @contextmanager
-def watching_stop_signals() -> Iterator[Callable[[], bool]]:
+def _counting_stop_signals() -> Iterator[Callable[[], bool]]:
     """Yield a function that says whether SIGTERM or SIGINT has been handled since the block began.
 
     The handlers may be the program's own, and keep their effect. Only the main thread can watch signals.

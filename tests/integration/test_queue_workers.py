@@ -2,11 +2,13 @@
 
 import asyncio
 import logging
+import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from fractions import Fraction
 from functools import partial
+from threading import Event
 
 import flask
 import pytest
@@ -24,6 +26,7 @@ from tests.integration.test_queue_handlers import (
     work_command,
 )
 from tests.support import worker_programs as programs
+from tests.support.own_signals import own_handler
 from tests.support.processes.service import terminate_all
 from tests.support.schema_files import FileSchemas
 
@@ -173,6 +176,41 @@ def test_a_program_may_stop_its_own_run_but_the_consumer_does_not_pretend_to_run
         queue.run(lambda job: queue.stop(), until=until)
         with pytest.raises(StoppedError):
             queue.run(programs.nothing, until=until)
+
+
+@pytest.mark.parametrize("cause", ["handler", "Ctrl-C", "the program", "a program with asyncio"])
+def test_a_bounded_run_in_another_thread_raises_only_if_a_signal_may_have_stopped_it(stage, cause):
+    stage.send([b"job"])
+    started = Event()
+
+    def postpone(_job):
+        started.set()
+        raise Postpone(after_ms=600_000)
+
+    async def stop():
+        queue.stop()
+
+    with ThreadPoolExecutor(1) as thread, stage.consumer() as queue:
+        run = thread.submit(queue.run, postpone, until="empty")
+        assert started.wait(TIMEOUT_S)
+        if cause == "handler":
+            with own_handler(queue.stop):
+                signal.raise_signal(signal.SIGTERM)
+        elif cause == "Ctrl-C":
+            try:
+                signal.default_int_handler(signal.SIGINT, None)
+            except KeyboardInterrupt:
+                queue.stop()
+        elif cause == "the program":
+            queue.stop()
+        else:
+            asyncio.run(stop())
+        assert isinstance(run.exception(TIMEOUT_S), type(None) if "program" in cause else StoppedError)
+
+
+def test_a_hook_that_cannot_take_a_job_is_refused_before_it_fails_any(stage):
+    with stage.consumer() as queue, pytest.raises(TypeError, match="around must take the job"):
+        queue.run(programs.nothing, around=flask.Flask(__name__).app_context, until="empty")
 
 
 def test_a_service_that_is_stopped_before_it_runs_ends_normally(stage):

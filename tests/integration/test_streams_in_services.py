@@ -1,16 +1,18 @@
 """What a service may conclude from an application's answers, and from the end of a bounded run."""
 
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from threading import Event
 
 import pytest
 
 from streamkeep.blocking import Admin
 from streamkeep.errors import StoppedError, UnknownTopicError
-from streamkeep.stop_signals import handling_signals
 from streamkeep.streams import App, NotReadyError, TopologyError, tumbling
 from streamkeep_common.partitioning import positive_murmur2
 from tests.integration.test_streams import cluster, running, send, topic, until
+from tests.support.own_signals import own_handler
 
 __all__ = ["cluster", "topic"]
 
@@ -85,13 +87,50 @@ def test_a_bounded_run_that_a_signal_cuts_short_raises_and_the_next_one_finishes
     app.stream(topic, value=str).for_each(note)
     app.run(cluster.bootstrap, until="end")  # An earlier run's end must not count for this one.
     send(cluster, topic, "stop go", partition=0)
-    with handling_signals([signal.SIGTERM] * has_own_handler, lambda _number: app.stop()):
+    with own_handler(app.stop if has_own_handler else None):
         own = signal.getsignal(signal.SIGTERM)
         with pytest.raises(StoppedError):
             app.run(cluster.bootstrap, until="end")
         assert signal.getsignal(signal.SIGTERM) is own
     app.run(cluster.bootstrap, until="end")
     assert seen == ["stop", "go"]
+
+
+@pytest.mark.parametrize("is_early", [False, True])
+def test_a_bounded_run_raises_after_a_signal_that_it_cannot_see(cluster, topic, is_early):
+    app, started, signalled = App(topic), Event(), Event()
+    app.stream(topic).for_each(lambda _: (started.set(), signalled.wait()))
+    send(cluster, topic, "row")
+    with own_handler(app.stop), ThreadPoolExecutor(1) as thread:
+        if is_early:
+            signal.raise_signal(signal.SIGTERM)
+        run = thread.submit(app.run, cluster.bootstrap, until="end")
+        if not is_early:
+            until(started.is_set)
+            signal.raise_signal(signal.SIGTERM)
+        signalled.set()
+        with pytest.raises(StoppedError):
+            run.result()
+
+
+@pytest.mark.parametrize("suffix", ["", ".{0}.count.keyed", "-out"])
+def test_an_application_stops_if_a_topic_that_it_needs_is_deleted(cluster, topic, suffix):
+    app, deleted = App(topic), topic + suffix.format(topic)
+    words = app.stream(topic, value=str)
+    words.key_by(str, key=str).count()
+    words.to(f"{topic}-out")
+    words.to(lambda _word: f"{topic}-chosen")
+    send(cluster, topic, "before")
+    with ThreadPoolExecutor(1) as thread, ExitStack() as stack, Admin(cluster.bootstrap) as admin:
+        stack.callback(app.stop)
+        run = thread.submit(app.run, cluster.bootstrap)
+        until(lambda: app.metrics().commits)
+        admin.delete_topic(deleted)
+        if suffix == "-out":
+            send(cluster, topic, "after")
+        until(run.done)
+    with pytest.raises((TopologyError, UnknownTopicError), match=deleted):  # A request may fail first.
+        run.result()
 
 
 @pytest.mark.parametrize("guarantee", ["exactly_once", "at_least_once"])
@@ -109,3 +148,11 @@ def test_a_chosen_topic_that_was_deleted_is_created_again(cluster, topic, guaran
         admin.delete_topic(chosen)
         send(cluster, topic, "after")
         until(lambda: b"after" in (values() or ()))
+
+
+def test_a_new_dead_letter_topic_keeps_its_letters_whatever_the_cluster_defaults_are(cluster, topic):
+    app = App(topic, errors=f"{topic}-dead")
+    app.stream(topic).for_each(bool)
+    app.run(cluster.bootstrap, until="end")
+    with Admin(cluster.bootstrap) as admin:
+        assert admin.describe_topic_settings(f"{topic}-dead")["retention_ms"].value == "-1"

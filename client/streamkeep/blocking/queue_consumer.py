@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import random
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from functools import partial
 from types import TracebackType
 from typing import Generic, Literal, Self
@@ -21,7 +21,7 @@ from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import RunOptions
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.stop_signals import handling_stop_signals, watching_stop_signals
+from streamkeep.stop_signals import handling_stop_signals
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
@@ -132,6 +132,7 @@ class QueueConsumer(Handle, Generic[K, V]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._on_loop._stop_cause.note_stop()
         self._leave(self._on_loop._close, error)
 
     def start(self) -> None:
@@ -165,7 +166,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         if processes is None and inspect.iscoroutinefunction(handler):
             raise TypeError("a coroutine function needs streamkeep.QueueConsumer, not the blocking one")
         options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
-        watching = watching_stop_signals() if until else nullcontext(bool)
+        watching = self._on_loop._stop_cause.watching(is_bounded=bool(until))
         with _stopping_on_signals(self.stop), watching as was_signalled:
             self._call(self._on_loop._run, handler, options, was_signalled)
 
@@ -181,10 +182,12 @@ class QueueConsumer(Handle, Generic[K, V]):
 
     def stop(self) -> None:
         """Take no more jobs, and let `run` return. Any thread or signal handler may call this."""
+        self._on_loop._stop_cause.note_stop()
         PORTAL.post(self._on_loop.stop)
 
     def close(self) -> None:
         """Stop taking jobs, wait for `run` to end, store the last outcomes and leave the queue."""
+        self._on_loop._stop_cause.note_stop()
         self._leave(self._on_loop.close)
 
 

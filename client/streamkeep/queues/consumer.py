@@ -24,7 +24,7 @@ from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions,
 from streamkeep.queues.threads import Handler
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.stop_signals import watching_stop_signals
+from streamkeep.stop_signals import StopCause
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import ClosedError, StoppedError, StreamkeepError
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, queue_definition
@@ -109,7 +109,7 @@ class QueueConsumer(Generic[K, V]):
         self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
-        self._has_run = False
+        self._has_run, self._stop_cause = False, StopCause()
 
     async def __aenter__(self) -> Self:
         try:
@@ -177,7 +177,7 @@ class QueueConsumer(Generic[K, V]):
         again, and raises StoppedError.
         """
         options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
-        with watching_stop_signals() if until else nullcontext(bool) as was_signalled:
+        with self._stop_cause.watching(is_bounded=bool(until)) as was_signalled:
             await self._run(handler, options, was_signalled)
 
     async def _run(self, handler: Handler, options: RunOptions, was_signalled: Callable[[], bool]) -> None:
@@ -202,7 +202,7 @@ class QueueConsumer(Generic[K, V]):
             raise pool.failure
         await member.flush(FLUSH_S)
         member.raise_failure()
-        if options.until and not pool.is_finished and was_signalled():
+        if not pool.is_finished and was_signalled():
             raise StoppedError(f"a signal stopped the worker before queue '{member.queue}' was empty")
 
     def _children(
@@ -258,6 +258,7 @@ class QueueConsumer(Generic[K, V]):
         """Stop taking jobs. `run` returns once its handlers have finished, or cancels them after
         `close_timeout_ms`. You can call this from a handler, or pass it to `loop.add_signal_handler`.
         """
+        self._stop_cause.note_stop()
         self._member.stop()
 
     async def close(self) -> None:

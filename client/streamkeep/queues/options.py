@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from decimal import Decimal
@@ -68,6 +69,7 @@ class RunOptions:
             check_function(self.initializer, "initializer", ASYNC)
         if self.around is not None:
             check_function(self.around, "around", advice="pass a function that returns a context manager")
+            _check_takes_job(self.around)
         check_number("concurrency", self.concurrency, 1, MAX_CONCURRENCY)
         if self.until not in (None, "empty"):
             raise ValueError(f"until must be 'empty' or None, not {self.until!r}")
@@ -79,6 +81,18 @@ class RunOptions:
             check_number("max_jobs_per_process", self.max_jobs_per_process, 1, 2**31 - 1)
             if self.processes is None:
                 raise ValueError("max_jobs_per_process needs `processes`")
+
+
+def _check_takes_job(around: Callable[..., object]) -> None:
+    """Raise TypeError for a hook whose call would fail every job, and so turn all into dead letters."""
+    try:
+        inspect.signature(around).bind(None)
+    except ValueError:  # Some built-in functions have no signature.
+        return
+    except TypeError as error:
+        raise TypeError(
+            f"around must take the job as its one argument, as in `lambda job: app.app_context()`: {error}"
+        ) from None
 
 
 def whole_ms(name: str, given: object, lowest: int = 0, highest: int = MAX_DELAY_MS) -> int:

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeVar, overload
 
 from streamkeep.client import Client
 from streamkeep.security import Credentials, Tls
+from streamkeep.stop_signals import StopCause
 from streamkeep.streams.codecs import Format, key_codec, source_codec
 from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl import Stream, Table, stored_in
@@ -87,7 +88,7 @@ class App:
         self._graph = Graph(name, address)
         self._sources: dict[str, Step] = {}
         self._metrics = Metrics()
-        self._stopping = Event()
+        self._stopping, self._stop_cause = Event(), StopCause()
         self._state = LiveState(name, address)
 
     @overload
@@ -174,14 +175,18 @@ class App:
         with self._running(self._state):
             self._metrics = run.metrics
             try:
-                with self._state.running():
-                    run.run(to_end=until == "end")
+                with (
+                    self._state.running(),
+                    self._stop_cause.watching(is_bounded=bool(until)) as was_signalled,
+                ):
+                    run.run(was_signalled, to_end=until == "end")
             finally:
                 self._stopping.clear()
         return self.metrics()
 
     def stop(self) -> None:
         """Make `run` commit and return. Any thread may call this, even just before `run` starts."""
+        self._stop_cause.note_stop()
         self._stopping.set()
 
     def wait_until_ready(self, timeout: Duration | None = "30s") -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.compacted import load
+from streamkeep.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
 from streamkeep.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.key_checks import key_offset
@@ -96,29 +97,28 @@ class ChosenTopics:
     """Creates the output topics that a function chooses, when their first records are written."""
 
     def __init__(
-        self, admin: Admin, layout: Layout, known: Iterable[str], retention: RetentionWarnings
+        self, admin: Admin, layout: Layout, named: Iterable[str], retention: RetentionWarnings
     ) -> None:
+        self.named = frozenset(named)
+        """The application's other topics, which it creates only when it starts."""
         self._admin = admin
         self._layout = layout
-        self._known = set(known)
         self._chosen: set[str] = set()
         self._retention = retention
 
     async def ensure(self, topic: str) -> None:
-        if topic in self._known:
+        if topic in self.named or topic in self._chosen:
             return
         if not await _partition_counts(self._admin, [topic]):
             settings = await _output_topic_settings(self._admin, self._layout)
             count = max(each for step, each in self._layout.partitions.items() if step.role is Role.SINK)
             await _create(self._admin, [NewTopic(name=topic, partitions=count, settings=settings)])
         await self._retention.load(self._admin, [topic])
-        self._known.add(topic)
         self._chosen.add(topic)
 
     def forget(self) -> bool:
         """Look each chosen topic up again, since one may have been deleted. Return False if there is none."""
         chosen, self._chosen = self._chosen, set()
-        self._known -= chosen
         return bool(chosen)
 
 
@@ -161,7 +161,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     admin, registry = Admin(client), Registry(client, graph.app)
     stored = await registry.about()
     others = {registry.topic: _COMPACTED, offset_copies.offsets_topic(graph.app): offset_copies.SETTINGS} | (
-        {options.dead_letter_topic: {}} if options.dead_letter_topic else {}
+        {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
     )
     named = [*(step.topic for step in graph.steps if step.topic), *graph.global_topics, *others]
     existing = await _partition_counts(admin, named)
@@ -226,9 +226,9 @@ async def _added_changelogs(client: Client, graph: Graph, stored: About) -> dict
 async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]) -> int:
     """Return the size limit of the dead-letter topic."""
     topic = options.dead_letter_topic
-    if topic is None:
+    if topic is None or topic not in existing:
         return MAX_BATCH_BYTES
-    settings = await admin.describe_topic_settings(topic if topic in existing else "")
+    settings = await admin.describe_topic_settings(topic)
     return int(settings["max_batch_bytes"].value)
 
 

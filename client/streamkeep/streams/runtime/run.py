@@ -6,16 +6,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from contextlib import ExitStack, closing, nullcontext
+from contextlib import ExitStack, closing
 from threading import Event
 from typing import Any
 
 from streamkeep.client import Client
-from streamkeep.stop_signals import handling_stop_signals, watching_stop_signals
+from streamkeep.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
+from streamkeep.streams.runtime.deletions import deleted_topics
 from streamkeep.streams.runtime.deployment import Deployment, deploy
 from streamkeep.streams.runtime.directory import Directory
 from streamkeep.streams.runtime.ending import Ending
@@ -75,10 +76,9 @@ class Run:
         self._was_signalled = False
         self._warned_s = float("-inf")
 
-    def run(self, *, to_end: bool) -> None:
+    def run(self, was_signalled: Callable[[], bool], *, to_end: bool) -> None:
         with ExitStack() as resources, closing(self._directory), closing(self._async_calls):
             resources.callback(on_loop, self._client.close)
-            was_signalled = resources.enter_context(watching_stop_signals() if to_end else nullcontext(bool))
             is_finished = self._run(resources, to_end=to_end)
         if to_end and not is_finished and (self._was_signalled or was_signalled()):
             raise errors.StoppedError(f"a signal stopped '{self._graph.app}' before the end of its input")
@@ -108,12 +108,17 @@ class Run:
                 if has_left and ending is not None and ending.wait_for_finish():
                     return True
             except errors.StreamkeepError as error:
-                was_chosen = isinstance(error, errors.UnknownTopicError) and deployment.chosen_topics.forget()
-                if not (was_chosen or error.retriable or isinstance(error, _ENDS_SESSION)):
+                if not self._can_resume(error, deployment):
                     raise
                 _logger.warning("'%s' is resuming from its last commit: %s", self._graph.app, error.message)
                 on_loop(self._client.clock.sleep, _REJOIN_S)
         return False
+
+    def _can_resume(self, error: errors.StreamkeepError, deployment: Deployment) -> bool:
+        if isinstance(error, errors.UnknownTopicError) and deployment.chosen_topics.forget():
+            # A new session creates a chosen topic again, but would fail forever on any other.
+            return not on_loop(deleted_topics, self._client, deployment.chosen_topics.named)
+        return error.retriable or isinstance(error, _ENDS_SESSION)
 
     async def _load(self, start: _Start) -> bool:
         """Load a copy of a topic, and return False if the application is stopped first. Loading can take

@@ -16,6 +16,7 @@ from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.deletions import watch_inputs
 from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
 from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
@@ -74,6 +75,7 @@ class Worker:
         self._state = state
         self._readiness = Readiness(self.layout, self._now_s())
         self._loading_joins: dict[str, asyncio.Task[None]] = {}
+        self._watching: asyncio.Task[None] | None = None
         self._source_ends: dict[TopicPartition, int] = {}
         self._timed = {
             each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
@@ -83,8 +85,9 @@ class Worker:
         self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
 
     async def start(self) -> None:
-        """Join the group, and begin to watch the foreign-key joins load."""
+        """Join the group, and begin to watch the inputs and the loading of the foreign-key joins."""
         await self.session.start()
+        self._watching = start_task(watch_inputs(self.session.client, self.layout))
         loader = JoinLoader(self.session.client, self.session.member, self.layout, self._ends or {})
         for join in foreign_key_joins(self.layout):
             self._loading_joins[join.topic] = start_task(loader.wait_for(join))
@@ -92,6 +95,8 @@ class Worker:
 
     def run_once(self) -> None:
         """Run one iteration of the loop: poll, process for a short time, and commit if a commit is due."""
+        if self._watching is not None and self._watching.done():
+            self._watching.result()
         if self.restoring:
             self._start_restored()
         wanted = {name for name, each in self.inputs.items() if not each.queue and not self._has_ended(each)}
@@ -172,7 +177,7 @@ class Worker:
         self.restoring, self._readiness.is_joining = [], True
         self._keep_tasks(())
         self._state.publish(None)
-        on_loop(cancel_and_wait, *self._loading_joins.values())
+        on_loop(cancel_and_wait, self._watching, *self._loading_joins.values())
 
     def _feed(self, polled: Polled) -> None:
         ends = self._ends or {}
@@ -217,6 +222,7 @@ class Worker:
         if notice.kind is Kind.REVOKED:
             self.commit()
             self._assigned.difference_update(notice.partitions)
+            on_loop(self.session.client.metadata.learn, notice.partitions, force=True)  # Was one deleted?
         else:
             self._assigned.update(notice.partitions)
             on_loop(self.session.advertise)
