@@ -300,6 +300,8 @@ def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:
     for each in leaders:
         first, end = each.log_start_offset, each.high_watermark
         gap = gaps.get(each.partition, range(0))
+        if gap.start == 0 and end < gap.stop:  # Release 0.2.0 left no gap in an added partition.
+            gap = range(0)
         total += len(range(first, end)) - len(range(max(first, gap.start), min(end, gap.stop)))
     return total
 

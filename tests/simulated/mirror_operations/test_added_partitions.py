@@ -1,11 +1,14 @@
 """A partition that is added after a failover reuses no offset of the lost cluster's partition."""
 
+from unittest.mock import patch
+
 import pytest
 
 from streamkeep import QueueConsumer
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP
 from streamkeep.mirror.operations.switchover import switchover
+from streamkeep_broker.replication.leading.leadership import Leadership
 from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
 
@@ -84,3 +87,17 @@ def test_the_gap_survives_a_leader_that_dies_before_it_is_replicated(is_followed
         assert (first, await new_offset(west)) == (DEFAULT_SKIP + 2, DEFAULT_SKIP + 3)
 
     play(story, brokers=3)
+
+
+@in_two_regions
+async def test_a_queue_counts_the_jobs_of_a_partition_that_an_earlier_release_added_without_a_gap(regions):
+    with patch.object(Leadership, "_skip_to"):
+        await grown_while_the_link_was_down(regions)
+        assert await new_offset(regions.west) == 0
+    async with QueueConsumer(regions.west.client, "t", queue="q"):
+        await regions.west.admin.pause_queue("q")
+        await regions.sleep(2)
+        before = (await regions.west.admin.describe_queue("q")).backlog
+        await regions.west.write("t", [b"job"] * 3, partition=2)
+        await regions.sleep(2)
+        assert (await regions.west.admin.describe_queue("q")).backlog == before + 3
