@@ -94,6 +94,7 @@ class Admin(TierAdmin):
         link: LinkConfig,
         *,
         topics: Collection[str] = (),
+        keep_ahead: bool = True,
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
@@ -102,6 +103,9 @@ class Admin(TierAdmin):
 
         Raises MirrorOperationError if mirroring lags or a consumer group is still active on the source
         cluster. An interrupted call can be repeated. `progress` is called with a message for each step.
+
+        A group that has read further in the mirrors than in the source keeps those offsets, with the warning
+        `group-ahead`. `keep_ahead=False` refuses the switchover instead, unless the group has members here.
         """
         from streamkeep.mirror.link import open_kafka
         from streamkeep.mirror.operations.switchover import switchover
@@ -111,11 +115,23 @@ class Admin(TierAdmin):
                 from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
 
                 return await switchover_from_kafka(
-                    link, kafka, self._client, topics=topics, dry_run=dry_run, progress=progress
+                    link,
+                    kafka,
+                    self._client,
+                    topics=topics,
+                    keep_ahead=keep_ahead,
+                    dry_run=dry_run,
+                    progress=progress,
                 )
         async with self._source_of(link) as source:
             return await switchover(
-                link, source, self._client, topics=topics, dry_run=dry_run, progress=progress
+                link,
+                source,
+                self._client,
+                topics=topics,
+                keep_ahead=keep_ahead,
+                dry_run=dry_run,
+                progress=progress,
             )
 
     async def cancel_switchover(

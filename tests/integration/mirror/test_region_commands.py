@@ -139,3 +139,20 @@ async def test_the_drill_command_compares_with_kafka(clusters, tmp_path):
         drill = await asyncio.to_thread(Streamctl(tmp_path).process, "mirror", "drill", file, "-o", "json")
     assert (drill.json["findings"], drill.json["compared_partitions"]) == ([], 1)
     assert not list(faults(drill.json, SHAPES["mirror drill"]))
+
+
+async def test_a_switchover_that_shows_no_plan_lets_no_group_skip_records_unasked(clusters, tmp_path):
+    (east, west), streamctl = clusters, Streamctl(tmp_path)
+    file, config = await link_file(clusters, tmp_path, "ahead")
+    async with running(config), Admin(east.bootstrap) as source, Admin(west.bootstrap) as admin:
+        async with Producer(east.bootstrap) as producer:
+            await (await producer.send_many("ahead", [b"order"] * 5))
+        await source.alter_group_offsets("billing", {("ahead", 0): 1})
+        await caught_up(config)
+        await admin.alter_group_offsets("billing", {("ahead", 0): 5})
+        words = "mirror", "switchover", file, "--yes"
+        with streamctl.start(*words, stderr=subprocess.PIPE, text=True) as process:
+            _, said = await asyncio.to_thread(process.communicate, timeout=TIMEOUT_S)
+        assert process.returncode and "offsets 1 to 4" in said and "--keep-ahead" in said
+        moved = await asyncio.to_thread(streamctl.process, *words, "--keep-ahead", "-o", "json")
+    assert moved.json["topics"] == ["ahead"]

@@ -15,7 +15,7 @@ from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
 from streamkeep.mirror.progress.state import store
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import mirrored
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored
 
 
 @in_two_regions
@@ -168,3 +168,25 @@ async def test_a_warning_about_the_demotion_of_the_source_is_reported_once_despi
     ):
         report = await regions.operate(switchover, config)
     assert (report.warnings, report.groups) == (["the open transactions of late were aborted"], ["g"])
+
+
+@pytest.mark.parametrize("partition", [0, 1], ids=["read in the source", "not yet read there"])
+def test_a_stopped_group_that_would_skip_records_can_refuse_it_before_any_change(partition):
+    @in_two_regions
+    async def story(regions):
+        (config, _), east, west = await mirrored(regions), regions.east, regions.west
+        await east.write("t", [b"unprocessed"] * 3, partition)
+        await regions.caught_up(config)
+        await west.admin.alter_group_offsets("g", {("t", partition): 5})
+        ahead = [("group-ahead", partition, range(1 - partition, 5))]
+        with pytest.raises(MirrorOperationError, match="group g has read further") as refusal:
+            await regions.operate(switchover, config, keep_ahead=False)
+        assert (await east.admin.describe_topic("t")).mirror.version == 0
+        for found in (refusal.value, await regions.operate(fail_over, config, dry_run=True)):
+            assert [(it.code, it.partition, it.offsets) for it in found.details] == ahead
+        async with Consumer(west.client, group="g", idle_timeout_ms=500) as moved:
+            await moved.subscribe("t")
+            _ = [each async for each in moved]
+            assert (await regions.operate(switchover, config, keep_ahead=False)).topics == ["t"]
+
+    story()

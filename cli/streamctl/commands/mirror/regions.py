@@ -45,6 +45,11 @@ topic_option = click.option(
     "--cancel", is_flag=True, help="Make the source writable again after an interrupted switchover."
 )
 @click.option("--force", is_flag=True, help="With --cancel: do not ask the destination, because it is lost.")
+@click.option(
+    "--keep-ahead",
+    is_flag=True,
+    help="With --yes: go on although a stopped group has read further in the mirrors than in the source.",
+)
 @dry_run_option
 @yes_option
 @pass_invocation
@@ -56,6 +61,7 @@ def switchover(
     reverse: bool,
     cancel: bool,
     force: bool,
+    keep_ahead: bool,
     dry_run: bool,
     yes: bool,
     **options: Any,
@@ -75,6 +81,7 @@ def switchover(
         _check_not_kafka(config, "--cancel")
         _cancellation(invocation, config, options, force=force, yes=yes).run(dry_run=dry_run, yes=yes)
         return
+    options["keep_ahead"] = keep_ahead or not yes  # Otherwise the user is shown the plan, and decides.
     report = _change(
         invocation,
         config,

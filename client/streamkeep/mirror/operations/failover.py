@@ -28,11 +28,7 @@ from streamkeep.mirror.logs.appending import Appender, MirrorAppends
 from streamkeep.mirror.logs.diverged import LogReader, Tail, find_tail, is_commit_marker
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.groups import move_groups
-from streamkeep.mirror.operations.plans import (
-    Report,
-    change_to,
-    refuse,
-)
+from streamkeep.mirror.operations.plans import Report, change_to, refuse
 from streamkeep.mirror.operations.retention import kafka_failover_findings
 from streamkeep.mirror.operations.steps import (
     Progress,
@@ -113,8 +109,9 @@ async def failover(
 
 
 async def _groups_ahead(destination: Client, mirrors: Sequence[TopicInfo], state: LinkState) -> list[Finding]:
-    points = filter(None, map(state.point_of, mirrors))
-    point = RestorePoint(groups=[each for stored in points for each in stored.point.groups])
+    point = RestorePoint()
+    for stored in filter(None, map(state.point_of, mirrors)):
+        point.MergeFrom(stored.point)
     found = of_groups(point, point, await read_groups(destination, point), group_offsets_in(point))
     return [each for each in found if each.kind is codes.GROUP_AHEAD]
 
@@ -133,11 +130,12 @@ class Promotion:
         *,
         keep_all: bool,
         is_exact: bool = False,
+        keep_ahead: bool = True,
         progress: Progress = silently,
     ) -> None:
         self.source_groups: RestorePoint | None = None
         """The groups as just read from the source. If None, those of the stored restore points are used."""
-        self._is_exact = is_exact
+        self._set_groups = partial(move_groups, client, is_exact=is_exact, keep_ahead=keep_ahead)
         self._client = client
         self._link = link
         self._report = report
@@ -266,9 +264,7 @@ class Promotion:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
         stored = [each.point for each in map(state.point_of, mirrors) if each is not None]
         points = stored if self.source_groups is None else [self.source_groups]
-        await move_groups(
-            self._client, points, mirrors, state, self._report, is_exact=self._is_exact, dry_run=dry_run
-        )
+        await self._set_groups(points, mirrors, state, self._report, dry_run=dry_run)
 
     async def _remember_ends(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
         """Store the offsets that are about to be cut, so that a repeated run also continues above them."""

@@ -41,6 +41,7 @@ async def switchover_from_kafka(
     destination: Client,
     *,
     topics: Collection[str] = (),
+    keep_ahead: bool = True,
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
@@ -63,12 +64,21 @@ async def switchover_from_kafka(
         plans.judge_switchover(found, (), ())
         if not dry_run:
             await resume_copying(destination, mirrors)
-        await _move(survey, source, report, dry_run=dry_run, progress=progress)
+        promotion = Promotion(
+            destination, config.name, report, keep_all=True, is_exact=True, keep_ahead=keep_ahead
+        )
+        await _move(survey, source, promotion, report, dry_run=dry_run, progress=progress)
     return report
 
 
 async def _move(
-    survey: Survey, source: KafkaSource, report: Report, *, dry_run: bool, progress: Progress
+    survey: Survey,
+    source: KafkaSource,
+    promotion: Promotion,
+    report: Report,
+    *,
+    dry_run: bool,
+    progress: Progress,
 ) -> None:
     config, destination, state = survey.config, survey.destination, survey.stored.state
     progress(f"checking that the Kafka topics stay unchanged for {QUIET_S:g} s")
@@ -91,7 +101,6 @@ async def _move(
     found += await survey.run(final=latest, settled=codes.SETTLED_BY_A_MOVE)
     found += await _of_kafka(source, survey)
     report.add(plans.judge_switchover(found, [each.name for each in survey.mirrors], report.topics))
-    promotion = Promotion(destination, config.name, report, keep_all=True, is_exact=True)
     if dry_run:
         await promotion.plan(survey.mirrors)
         return

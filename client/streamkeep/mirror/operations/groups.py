@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.catalog import admin_of
+from streamkeep.mirror.catalog import admin_of, groups_with_members
 from streamkeep.mirror.copying.group_offsets import CopiedGroups, commit_groups
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.operations.plans import Report, refuse
@@ -25,11 +25,13 @@ async def move_groups(
     report: Report,
     *,
     is_exact: bool,
+    keep_ahead: bool,
     dry_run: bool,
 ) -> None:
     """Commit the groups of `points` for these mirrors, and add the outcome to `report`.
 
-    With `is_exact`, raise MirrorOperationError instead of warning of a group that cannot be moved.
+    With `is_exact`, raise MirrorOperationError instead of warning of a group that cannot be moved. Without
+    `keep_ahead`, also raise it for a group without members that `report` says would skip records.
     """
     by_name = {each.name: each for each in mirrors}
     timeout_s, given = client.request_timeout_s, CopiedOffsets(state, mirrors)
@@ -47,6 +49,12 @@ async def move_groups(
     report.details = [
         it for it in report.details if it.kind != codes.GROUP_AHEAD or it.group not in copied.rewound
     ]
+    if not keep_ahead:
+        ahead = [each for each in report.details if each.kind == codes.GROUP_AHEAD]
+        moved = await groups_with_members(client, {each.group or "" for each in ahead})
+        refuse(
+            codes.rated((it for it in ahead if it.group not in moved), Severity.ERROR, {codes.GROUP_AHEAD})
+        )
     report.add([*failures, *_of_outcome(copied, points, by_name)])
     groups = {group.group for point in points for group in point.groups}
     report.groups = sorted(groups.difference(copied.active, copied.failed))

@@ -58,6 +58,7 @@ async def switchover(
     destination: Client,
     *,
     topics: Collection[str] = (),
+    keep_ahead: bool = True,
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
@@ -82,7 +83,8 @@ async def switchover(
                 aclosing(ClusterSource(source, config, queue_state_bytes=WHOLE_QUEUE_BYTES)) as reading,
                 StoredPoints(destination, config.name) as stored,
             ):
-                move = _Move(Survey(config, reading, destination, stored, topics), source, report, progress)
+                survey = Survey(config, reading, destination, stored, topics)
+                move = _Move(survey, source, report, progress, keep_ahead=keep_ahead)
                 await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
         if promoted := [each for each in moving if not dry_run or each not in mirrors]:
             await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)
@@ -118,7 +120,9 @@ class _Move:
     writable once every record has been copied.
     """
 
-    def __init__(self, survey: Survey, source: Client, report: Report, progress: Progress) -> None:
+    def __init__(
+        self, survey: Survey, source: Client, report: Report, progress: Progress, *, keep_ahead: bool
+    ) -> None:
         self._survey = survey
         self._config = survey.config
         self._source = source
@@ -126,7 +130,12 @@ class _Move:
         self._report = report
         self._progress = progress
         self._promotion = Promotion(
-            survey.destination, survey.config.name, report, keep_all=True, is_exact=True
+            survey.destination,
+            survey.config.name,
+            report,
+            keep_all=True,
+            is_exact=True,
+            keep_ahead=keep_ahead,
         )
 
     async def run(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], *, dry_run: bool) -> None:
