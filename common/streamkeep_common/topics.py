@@ -37,6 +37,9 @@ It can never change, because transactional ids are hashed to these partitions.
 SCHEMAS_TOPIC = "__schemas"
 """The topic that stores the schema registry's state. Brokers treat it like any other."""
 
+KEEP_EVERYTHING = {"retention_ms": "-1", "retention_bytes": "-1"}
+"""The settings that a rebuild of the metadata gives to a topic in place of the lost ones."""
+
 _ALLOWED = re.compile(r"[a-zA-Z0-9._-]+")
 
 

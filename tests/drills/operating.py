@@ -141,6 +141,9 @@ class Operator:
             topics = {fact[1] for fact in self.shop.configuration() if fact[0] == "partitions"} - {other[1]}
             words += [f"--topic={each}" for each in sorted(topics)]
             return True
+        if "--keep-ahead" in message and "--keep-ahead" not in words:  # The oracle checks what it admits.
+            words.append("--keep-ahead")
+            return True
         if re.search(r"[Ll]ower .*replication factor", message) and "replicas" not in followed:
             followed.append("replicas")
             self.replicate(lambda replicas: min(replicas, len(site.brokers) - 1))
@@ -252,7 +255,11 @@ class Operator:
         topics = answer.json["topics"] if answer.json else []
         stale = {each["topic"] for each in topics if each["state"] in COPY_AGAIN}
         stale |= {each["topic"] for each in answer.details if each["code"] in COPY_AGAIN}
-        if stale:
+        if rebuilt := {each["topic"] for each in answer.details if each["code"] == "source-rebuilt"}:
+            with self.shop.live.connect() as admin:
+                for topic in rebuilt:
+                    admin.alter_topic_settings(topic, unset=["retention_bytes"])
+        elif stale:
             self.run("topic", "delete", *sorted(stale), site=self.shop.standby)
         else:
             self.follow(answer.text, self.shop.standby, followed)

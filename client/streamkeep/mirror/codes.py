@@ -51,6 +51,12 @@ PARTITIONS_DIFFER = _error(
 )
 SETTING_DIFFERS = _error("setting-differs", "topic {topic} has {item}={theirs}, but its mirror has {ours}")
 SETTING_UNMAPPED = _warning("setting-unmapped", "these configs of topic {topic} are not copied: {items}")
+SOURCE_REBUILT = _error(
+    "source-rebuilt",
+    "a rebuild of the source has lost the settings of {topics}, so the link copies neither their settings "
+    "and deletions nor any ACLs",
+    "In the source, create the ACLs again, and then set each topic's settings or unset its retention_bytes.",
+)
 TIER_ENDS = _warning(
     "tier-ends",
     "the destination has no bucket, or tier=off, for the tiered {topics}: its disks must hold all their "
@@ -108,6 +114,7 @@ GROUP_AHEAD = _warning(
     "group-ahead",
     "group {group} has read further in the mirrors than in the source, and would skip {ranges}; use "
     "`streamctl group reset` unless it has processed them",
+    "Reset it in the destination, or add --keep-ahead if it has processed them there.",
 )
 GROUP_BLOCKED = _warning(
     "group-blocked",

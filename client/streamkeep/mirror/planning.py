@@ -13,6 +13,7 @@ from streamkeep.mirror.sources.source import SourceCluster, SourceTopic
 from streamkeep_common.authorization.terms import GROUP, SUBJECT, TOPIC, WILDCARD
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.image.access import Acl
+from streamkeep_common.image.defaults import BUILT_IN
 from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
 from streamkeep_common.settings.topic import COMPACT, TIER_SETTINGS
 from streamkeep_common.topics import SCHEMAS_TOPIC
@@ -203,6 +204,12 @@ def setting_changes(source: SourceTopic, mirror: TopicInfo) -> tuple[dict[str, s
     current = _copied({each.name: each.value for each in mirror.settings if not each.is_default})
     changed = {name: value for name, value in wanted.items() if current.get(name) != value}
     return changed, sorted(current.keys() - wanted.keys())
+
+
+def has_lost_settings(source: SourceTopic, mirror: TopicInfo) -> bool:
+    """Return whether the source was rebuilt, and only its mirror still has the topic's settings."""
+    theirs, ours = {**BUILT_IN, **source.settings}, _copied(settings_in(mirror))
+    return source.is_rebuilt and any(theirs.get(name, value) != value for name, value in ours.items())
 
 
 def tier_changes(config: LinkConfig, source: SourceTopic, mirror: TopicInfo) -> dict[str, str]:

@@ -109,6 +109,8 @@ def _of_settings(plan: TopicPlan) -> Iterator[Finding]:
     (source, mirror), name = pair, pair[0].name
     if source.partitions != len(mirror.partitions):
         yield codes.PARTITIONS_DIFFER(topic=name, theirs=source.partitions, ours=len(mirror.partitions))
+    if planning.has_lost_settings(source, mirror):
+        yield codes.SOURCE_REBUILT(topic=name)
     ours, (changed, unset) = planning.settings_in(mirror), planning.setting_changes(source, mirror)
     for setting, value in (changed | dict.fromkeys(unset, "its default")).items():
         yield codes.SETTING_DIFFERS(topic=name, item=setting, theirs=value, ours=ours.get(setting))
@@ -167,9 +169,14 @@ def of_groups(
             kind = codes.GROUP_BLOCKED if group in groups.active else codes.GROUP_DIFFERS
             repeated = None if found is None or is_ahead else range(found, newest[key])
             yield kind(group=group, topic=topic, partition=number, offsets=repeated)
-    compared = {each.topic for each in latest.topics}
-    for group, (topic, number) in sorted(groups.offsets.keys() - newest.keys() - wanted.keys()):
-        if topic in compared and group not in latest.unread_groups:
+    compared, starts = {each.topic for each in latest.topics}, dict(partitions_of(latest))
+    read = {(group, topic) for group, (topic, _) in newest}
+    for key in sorted(groups.offsets.keys() - newest.keys() - wanted.keys()):
+        group, (topic, number) = key
+        if (group, topic) in read and key[1] in starts:  # It has yet to read this partition in the source.
+            if skipped := range(starts[key[1]].log_start_offset, groups.offsets[key]):
+                yield codes.GROUP_AHEAD(group=group, topic=topic, partition=number, offsets=skipped)
+        elif topic in compared and group not in latest.unread_groups:
             yield codes.GROUP_LEFTOVER(group=group, topic=topic, partition=number)
     yield from _of_queues(due, latest, groups)
     yield from (codes.GROUP_ACTIVE(group=each) for each in sorted(set(groups.active) - named))

@@ -252,6 +252,8 @@ class Leader:
         has_grown = source.partitions > len(mirror.partitions)
         if has_grown:
             await add_mirror_partitions(self._client, mirror.name, mirror.mirror.version, source.partitions)
+        if planning.has_lost_settings(source, mirror):
+            return has_grown
         changed, unset = planning.setting_changes(source, mirror)
         if changed or unset:
             await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
@@ -305,6 +307,11 @@ class Leader:
             records: dict[str, Message] = {}
             if (complete := self._pending.pop_complete(progress)) is not None:
                 parts = stored_points(complete, mirrors, self._config)
+                for source, mirror in self._copying():
+                    # Without its bucket, a rebuilt log begins where its disks do.
+                    if source.name in parts and planning.has_lost_settings(source, mirror):
+                        for partition in parts[source.name].point.topics[0].partitions:
+                            partition.log_start_offset = 0
                 records = {POINT + topic: each for topic, each in parts.items()}
             if records or self._clock.monotonic() >= status_due_s:
                 records |= self._used_offsets(mirrors, records) | self._upload_limits(mirrors)
@@ -459,10 +466,19 @@ class Leader:
     async def _follow_acls(self, acls: AclCopier) -> None:
         while True:
             await self._clock.sleep(ROUND_S)
+            is_due = False
             async with self._job("read ACLs"):
                 if self._copying():
                     await acls.read()
+                    is_due = await self._may_follow_acls()
             await acls.store()
             async with self._job("copy ACLs"):
-                await acls.apply()
+                if is_due:
+                    await acls.apply()
             await acls.store()
+
+    async def _may_follow_acls(self) -> bool:
+        """Return whether to apply the ACLs that were just read. `_plans` may be older than a rebuild."""
+        pairs = (each.pair for each in self._plan(await self._source.describe()).values())
+        has_lost = any(planning.has_lost_settings(*each) for each in filter(None, pairs))
+        return bool(self._destination.mirrors) and not has_lost

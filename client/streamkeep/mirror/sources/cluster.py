@@ -10,14 +10,12 @@ from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.routing import Asked, ask_leaders
-from streamkeep_common.errors import (
-    StreamkeepError,
-    UnavailableError,
-    raise_if_error,
-)
+from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
 from streamkeep_common.image.access import Acl
+from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import KIB
 from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
+from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
     COMPACTED_END,
@@ -31,6 +29,7 @@ from streamkeep_proto.v1.broker_pb2 import (
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
+from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC
 
 POINT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 5.0
@@ -149,6 +148,9 @@ class ClusterSource:
 def source_topic(topic: TopicInfo) -> SourceTopic:
     """Return the description of a Streamkeep topic as a link's source."""
     mirror = topic.mirror
+    own = {
+        each.name: each.value for each in topic.settings if each.source == FROM_TOPIC and each.name != "tier"
+    }
     return SourceTopic(
         topic.name,
         topic.topic_id,
@@ -158,4 +160,5 @@ def source_topic(topic: TopicInfo) -> SourceTopic:
         is_writable=mirror.state == TOPIC_WRITABLE,
         mirror_of=mirror.peer_cluster_id if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
         generation=mirror.generation,
+        is_rebuilt=own == KEEP_EVERYTHING and any(it.leader_epoch >= LOST_EPOCHS for it in topic.partitions),
     )

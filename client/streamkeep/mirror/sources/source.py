@@ -32,6 +32,8 @@ class SourceTopic(NamedTuple):
     """The id of the cluster from which this topic is copied, if it is a mirror itself."""
     generation: int = 0
     """How many times a failover or a switchover has moved the topic's writers to another cluster."""
+    is_rebuilt: bool = False
+    """Whether it has only the settings that a rebuild of the cluster's metadata has given it."""
 
     @property
     def is_frozen(self) -> bool:
