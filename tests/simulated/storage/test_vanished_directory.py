@@ -62,10 +62,8 @@ PARTS = {
 def test_acknowledgements_stop_within_seconds_if_only_a_file_that_takes_records_is_gone(accident):
     async def story(sim):
         host, manager, log = await journaled(sim, checkpoint_ms="10m")
-        await asyncio.sleep(2.5)
         PARTS[accident](host.disk, log)
-        await acknowledge(manager, log, b"x")
-        await asyncio.sleep(1)
+        await asyncio.sleep(1.5)
         with pytest.raises(StorageFailedError, match="was deleted, moved, replaced"):
             await acknowledge(manager, log, b"y")
 
@@ -78,5 +76,7 @@ async def test_the_journal_restores_what_was_written_to_a_replaced_segment(sim):
     replace_with_a_copy(host.disk, log)
     await acknowledge(manager, log, b"x")
     await asyncio.sleep(2)
+    with pytest.raises(StorageFailedError):
+        await acknowledge(manager, log, b"y")
     await manager.stop()
     expect(await host.start(), RECORDS + 1)

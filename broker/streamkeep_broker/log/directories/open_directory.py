@@ -96,8 +96,8 @@ class OpenDirectory:
         self._leaving: dict[str, bool] = {}
         """The logs that are being removed, by name, and whether their directories have been renamed."""
         self._removal_is_awaited = False
-        self._unchecked: dict[PartitionLog, None] = {}
-        """The logs that have been written since `check_claim` last saw their files, in that order."""
+        self._checked: dict[PartitionLog, None] = {}
+        """The logs whose active segments were lately seen at their paths, oldest first."""
 
     @property
     def path(self) -> Path:
@@ -152,36 +152,42 @@ class OpenDirectory:
             self.orphaned = [name for name in self.orphaned if name not in gone]
 
     async def check_claim(self) -> None:
-        """Take the directory offline if it, or a file that takes records, is no longer at its path.
+        """Take the directory offline if it or its journal is no longer at its path.
 
-        Open files would not show that.
+        Open files would not show that. A bounded number of logs are checked again at their next write.
         """
+        for log in list(islice(self._checked, LOGS_PER_TURN)):
+            del self._checked[log]
         try:
             await self.volume.run_blocking(partial(self._disk.check, self.path))
-            self._check_written_files()
+            self._check_journal()
         except OSError as error:
             if self.directory.failed("A check of", error):
                 self.volume.on_change(self.directory)
 
-    def _check_written_files(self) -> None:
-        # On the event loop, no log changes meanwhile. The kernel has the inodes of these files in memory.
+    def _check_journal(self) -> None:
         if self.journal is not None:
             try:
                 check_written(self._disk, self.path / JOURNAL_NAME)
             except OSError:
                 if not is_retired(self._disk, self.path):
                     raise
-        for log in list(islice(self._unchecked, LOGS_PER_TURN)):
-            del self._unchecked[log]
-            active = log.segments[-1]
-            if active.size and self.logs.get(log.path.name) is log and not log.is_suspended:
-                check_written(self._disk, active.path, active.size)
 
     # --- writing ---
 
     def wrote(self, log: PartitionLog, size: int) -> None:
-        """Count `size` appended bytes against the directory's free space and the disk's flush backlog."""
-        self._unchecked[log] = None
+        """Count `size` appended bytes against the directory's free space and the disk's flush backlog.
+
+        Raises StorageFailedError if they went to a file that is no longer at its path.
+        """
+        if log not in self._checked:
+            active = log.segments[-1]
+            try:
+                if active.size:  # the file is then open, so this does not wait for the disk
+                    check_written(self._disk, active.path, active.size)
+            except OSError as error:
+                raise self.write_failed(error) from error
+            self._checked[log] = None
         if self.directory.wrote(size):
             self.volume.on_change(self.directory)
         if log.settings.durability == "os":
