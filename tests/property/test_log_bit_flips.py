@@ -8,7 +8,9 @@ import pytest
 
 from streamkeep_broker.log.directories.verify import Finding, read_segment, verify_path
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, Checkpoint
+from streamkeep_broker.log.segment.frame_walk import FrameWalk
 from streamkeep_common.errors import CorruptLogError
+from streamkeep_common.records.frame import FRAME_HEADER_BYTES
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.sim.disk import SimDisk
 from tests.support.broker.logs import (
@@ -101,15 +103,21 @@ async def _check_recovery(checkpoint: Checkpoint, damaged: int) -> None:
 
 
 @pytest.mark.parametrize("part", range(2))
-async def test_a_flip_in_the_last_frame_above_every_checkpoint_looks_like_a_torn_write(part: int) -> None:
+async def test_a_flip_in_the_last_frame_above_every_checkpoint_is_cut_only_if_it_hits_a_tag(
+    part: int,
+) -> None:
+    """Without its tags, a header looks like the stale bytes that a torn write may leave."""
     for byte, bit in FLIPS[part::2]:
         if _frame_of(byte) < 3:
             continue
         disk, _, path, _ = _written()
         disk.flip_bit(path, byte, bit)
+        has_tags = FrameWalk(disk.open(path), end=SIZE).looks_like_header(STARTS[3])
+        assert has_tags or byte < STARTS[3] + FRAME_HEADER_BYTES
         log = open_log(disk)
         assert log.log_end_offset == 3
-        assert LogSegment.FromString(disk.read_file(path)).batches[-1].base_offset == 2
+        assert [defect.position for defect in log.defects] == ([STARTS[3]] if has_tags else [])
+        assert disk.file_size(path) == (SIZE if has_tags else STARTS[3])
 
 
 async def test_a_sealed_segment_is_never_cut_whatever_is_known_of_checkpoints() -> None:

@@ -251,8 +251,9 @@ async def test_who_is_elected_while_its_log_is_about_to_be_cut_leads_when_that_i
     led: list[bool] = []
 
     async def elect_and_truncate(log: PartitionLog, offset: int, **options: bool) -> None:
+        epoch = node.partition.leader_epoch
         cluster.coordinator.stand(cluster.image, leader=node.id)
-        await cluster.until(lambda: node.partition.leader == node.id)
+        await cluster.until(lambda: node.partition.leader_epoch > epoch)
         led.append(node.partition.leads)
         await truncate(log, offset, **options)
 
