@@ -2,9 +2,12 @@
 
 import asyncio
 import copy
+import io
 import json
 from base64 import b64encode
+from datetime import UTC, date, datetime
 
+import fastavro
 import pytest
 from google.protobuf.any_pb2 import Any as AnyMessage
 
@@ -49,6 +52,41 @@ def test_a_value_that_the_program_built_gets_the_first_branch_and_one_warning(re
     assert ["fits shop.Shipped and shop.Cancelled" in each.getMessage() for each in caplog.records] == [True]
 
 
+def test_a_record_that_a_map_takes_gives_a_warning(registry, caplog):
+    RegistrySerializer(registry.url, "s", [EVENT[0], {"type": "map", "values": "long"}]).encode({"id": 1})
+    assert ["is written as map" in each.getMessage() for each in caplog.records] == [True]
+
+
+def test_an_older_record_gets_its_branch_in_the_wider_union_of_the_readers_schema(registry, caplog):
+    old = RegistrySerializer(registry.url, "s", ["null", EVENT[1]]).encode({"id": 1})
+    serializer = RegistrySerializer(registry.url, "s", ["null", *EVENT])
+    assert serializer.encode(serializer.decode(old))[5:] == b"\4\2" and not caplog.records
+
+
+TIME = {"type": "long", "logicalType": "timestamp-millis"}
+DAY = {"type": "int", "logicalType": "date"}
+ENUM = {"type": "enum", "name": "E", "symbols": ["A"]}
+
+
+@pytest.mark.parametrize(
+    ("union", "branch", "value", "is_plain"),
+    [
+        (["int", "long"], "long", 2**40, True),
+        (["int", "long"], "long", 5, False),
+        ([ENUM, "string"], "string", "other", True),
+        ([ENUM, "string"], "string", "A", False),
+        (["double", TIME], "long", datetime(2024, 3, 25, 8, tzinfo=UTC), True),
+        ([DAY, TIME], "long", datetime(2024, 3, 25, 8, tzinfo=UTC), False),
+        ([TIME, DAY], "int", date(2024, 3, 25), True),
+    ],
+)
+def test_a_scalar_is_plain_unless_another_branch_would_take_it(registry, *, union, branch, value, is_plain):
+    serializer = RegistrySerializer(registry.url, "s", union)
+    fastavro.schemaless_writer(out := io.BytesIO(), union, (branch, value))
+    decoded = serializer.decode(data := registry.add("s", union).to_bytes(5) + out.getvalue())
+    assert (decoded, type(decoded) is type(value), serializer.encode(decoded)) == (value, is_plain, data)
+
+
 def test_only_records_that_could_be_confused_are_shown_with_their_names(registry):
     serializer = RegistrySerializer(registry.url, "s", [*EVENT, record("shop.Note", text="string")])
     values = [("shop.Cancelled", {"id": 1}), {"text": "a"}]
@@ -82,6 +120,16 @@ def test_a_running_sink_follows_a_schema_as_soon_as_it_meets_its_newer_version(r
         == 2
     )
     assert sink(old) == {"amount": 1, "note": "a", "shop": "web"}
+
+
+@pytest.mark.parametrize("newest", ["double", ["null", "double"]])
+@pytest.mark.parametrize("other", ["int", "float", "double"])
+def test_a_long_of_an_old_union_is_not_rounded(registry, sink, caplog, newest, other):
+    old = RegistrySerializer(registry.url, "sales-value", record("Sale", n=["long", other]))
+    values = [old.encode({"n": each}) for each in (("long", 2**53 + 1), (other, 1))]
+    registry.add("sales-value", record("Sale", {"name": "shop", "type": "int", "default": 0}, n=newest))
+    assert list(map(sink, values)) == [{"n": 2**53 + 1, "shop": 0}, {"n": 1, "shop": 0}]
+    assert not caplog.records
 
 
 def test_a_record_that_cannot_be_resolved_keeps_its_own_schema_with_one_warning(registry, sink, caplog):

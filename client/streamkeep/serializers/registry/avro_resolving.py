@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from functools import partial, reduce
 from typing import Any, NoReturn
 
 from streamkeep.schema_formats.avro.resolution import reading_branch
@@ -130,11 +130,12 @@ def widened(writer: Type, newest: Type, made: dict[tuple[Type, Type], Type] | No
     made = {} if made is None else made
     written = writer.members if writer.kind == "union" else [writer]
     if newest.kind == "union" or writer.kind == "union":
-        readers = {reading_branch(newest, each): each for each in written}
-        if newest.kind != "union":
-            return widened(readers[newest], newest, made) if newest in readers else newest
-        members = [widened(readers[it], it, made) if it in readers else it for it in newest.members]
-        return replace(newest, members=members)
+        members = [
+            each
+            for it in (newest.members if newest.kind == "union" else [newest])
+            for each in _widened_branch([w for w in written if reading_branch(newest, w) is it], it, made)
+        ]
+        return members[0] if len(members) == 1 and newest.kind != "union" else Type("union", members=members)
     if reading_branch(newest, writer) is None:
         return newest
     if newest.members:
@@ -152,6 +153,13 @@ def widened(writer: Type, newest: Type, made: dict[tuple[Type, Type], Type] | No
             else:
                 record.fields[name] = replace(field, aliases=[])
     return made[writer, newest]
+
+
+def _widened_branch(written: list[Type], branch: Type, made: dict[tuple[Type, Type], Type]) -> list[Type]:
+    """Return the types that replace a branch, so that none of the writer's which it reads loses anything."""
+    if branch.name or not written:  # A union can have each name only once.
+        return [reduce(lambda wider, each: widened(each, wider, made), written, branch)]
+    return list(dict.fromkeys(widened(each, branch, made) for each in written))
 
 
 def _targets(writer: Type, reader: Type) -> dict[str, Field]:

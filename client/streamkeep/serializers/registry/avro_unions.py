@@ -43,9 +43,20 @@ def marker(union: Type, branch: Type) -> Callable[[Any], Any] | None:
         has_lookalike = any(_may_fit(branch, it, set()) or _may_fit(it, branch, set()) for it in rivals)
         mark = partial(in_branch, name=branch_name(branch), has_lookalike=has_lookalike)
         return mark if rivals or branch.name else None
-    is_taken = any(_takes(each, branch) for each in union.members[: union.members.index(branch)])
-    is_widened = branch.kind == "float" and any(each.kind == "double" for each in others)
-    return partial(in_branch, name=branch_name(branch)) if is_taken or is_widened else None
+    mark = partial(in_branch, name=branch_name(branch))
+    if branch.kind == "float" and any(each.kind == "double" for each in others):
+        return mark
+    earlier = union.members[: union.members.index(branch)]
+    takers = [Codec(ForWriting(each)) for each in earlier if _takes(each, branch)]
+    # Some libraries refuse subclasses of scalars, so a value stays plain if it can.
+    return (lambda value: mark(value) if _is_taken(value, takers) else value) if takers else None
+
+
+def _is_taken(value: Any, takers: list[Codec]) -> bool:
+    try:
+        return any(each.fits(value) for each in takers)
+    except (ValueError, TypeError, OverflowError):  # The writer would fail in that branch too.
+        return True
 
 
 def _takes(earlier: Type, branch: Type) -> bool:
@@ -139,14 +150,16 @@ class Brancher:
         if not fitting:
             return None  # fastavro names the unknown fields.
         chosen = max(fitting, key=lambda it: (it.kind == "map", len(it.fields.keys() & value.keys())))
-        names = [each.name for each in fitting if each.name]
+        names = list(map(branch_name, fitting))
         was = value.avro_branch if isinstance(value, Branch) else ""
         if (len(names) > 1 or (was and is_mixed(union))) and union not in self._doubted:
             self._doubted.add(union)
             problem = f"was read as {was}, which it cannot be here" if was else f"fits {' and '.join(names)}"
             _logger.warning(
-                "an Avro value %s, and is written as %s; to choose a branch, pass (%r, value)",
-                *(problem, branch_name(chosen), branch_name(chosen)),
+                "an Avro value %s, and is written as %s; to choose a branch, pass (NAME, value), or read "
+                "the value with a serializer whose `schema` has this union",
+                problem,
+                branch_name(chosen),
             )
         return chosen
 
