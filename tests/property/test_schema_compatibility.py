@@ -32,6 +32,8 @@ def verdicts(schema_type, module, count):
         random = Random(seed)
         old, new = (Schema(schema_type, text) for text in module.pair(random))
         try:
+            for each in (old, new) if schema_type == "AVRO" else ():
+                parse(each)  # The comparison also takes the invalid schemas that may have been imported.
             both = [
                 (reader, writer, not problems(reader, writer)) for reader, writer in ((new, old), (old, new))
             ]
