@@ -7,7 +7,7 @@ them. It would ignore a new setting of the definition, and then reject every rec
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -80,18 +80,29 @@ class SchemaDecoder:
         return self._followers[topic, part]
 
     def __call__(self, record: Record) -> Record:
+        return self._decoded(record, partial(self._follower, record.topic))
+
+    def as_written(self, record: Record) -> Record | None:
+        """Return a copy that is decoded with its own schemas, or None unless newer ones would change it."""
+        try:
+            own, newest = self._decoded(record.copy(), lambda _part: self._reader), self(record.copy())
+        except Rejected:
+            return None
+        return None if (own.key, own.value) == (newest.key, newest.value) else own
+
+    def _decoded(self, record: Record, reader_of: Callable[[str], JsonReader]) -> Record:
         if self._decodes_keys and record.key and self._reader.schema_id(record.key):
-            record.key = JsonKey(self._decode(record.topic, record.key, "key", _PLAIN_KEYS)[1])
+            record.key = JsonKey(self._decode(reader_of("key"), record.key, "key", _PLAIN_KEYS)[1])
         if record.value and self._reader.schema_id(record.value):
-            column_type, record.value = self._decode(record.topic, record.value, "value", "")
+            column_type, record.value = self._decode(reader_of("value"), record.value, "value", "")
             if column_type.members:
                 others = [each for each in record.headers if each[0] != TYPES_HEADER]
                 record.headers = [*others, self._header(column_type)]
         return record
 
-    def _decode(self, topic: str, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
+    def _decode(self, reader: JsonReader, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
         try:
-            return self._follower(topic, part).to_json(data)
+            return reader.to_json(data)
         except ValueError as error:
             raise Rejected(f"the {part} cannot be decoded: {error}{hint}") from None
 

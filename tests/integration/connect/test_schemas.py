@@ -11,6 +11,7 @@ import pytest
 from streamkeep import Producer
 from streamkeep.connect import Refused, schemas, testing
 from streamkeep.serializers import SchemaRegistryError
+from streamkeep.serializers.registry import RegistrySerializer
 from tests.connectors.sql.delivery import SqliteFile
 from tests.support import sales
 from tests.support.cli.connect import Operator
@@ -34,6 +35,13 @@ def sink(cluster, registry):
         return settings | {"config": {"schema_registry": registry.url, **config}}
 
     return sink
+
+
+def verified(cluster, definition, folder, **options):
+    lines = [f"{name} = {json.dumps(each)}" for name, each in definition.items() if name != "config"]
+    lines += ["[config]", *(f"{name} = {json.dumps(each)}" for name, each in definition["config"].items())]
+    (file := folder / "sink.toml").write_text("\n".join(lines))
+    return Operator(folder, cluster.bootstrap)("verify", str(file), **options)
 
 
 def json_rows(folder):
@@ -76,10 +84,25 @@ def test_decoded_keys_upsert_and_delete_rows_that_verify_accepts(cluster, regist
     definition = asyncio.run(sink("sql", [(gone, value), (kept, value), (gone, None)], **config))
     asyncio.run(testing.run_once(cluster.bootstrap, definition))
     assert database.sql("select id, item, price, raw from sales") == [(ids[1], "007", sales.PRICE, b"\0\xff")]
-    lines = [f"{name} = {json.dumps(each)}" for name, each in definition.items() if name != "config"]
-    lines += ["[config]", *(f"{name} = {json.dumps(each)}" for name, each in definition["config"].items())]
-    (file := tmp_path / "sink.toml").write_text("\n".join(lines))
-    assert "No differences" in Operator(tmp_path, cluster.bootstrap)("verify", str(file)).err
+    assert "No differences" in verified(cluster, definition, tmp_path).err
+
+
+def test_verify_accepts_rows_from_before_a_schema_change_with_a_notice(cluster, registry, sink, tmp_path):
+    def schema(*fields):
+        return {"type": "record", "name": "Sale", "fields": [{"name": "id", "type": "int"}, *fields]}
+
+    old = RegistrySerializer(registry.url, "sales", schema({"name": "amt", "type": "int"}))
+    database = SqliteFile(tmp_path / "copy.db")
+    records = [(b"%d" % key, old.encode({"id": key, "amt": amt})) for key, amt in ((1, 4), (1, 5), (2, 6))]
+    config = {"url": database.url, "table": "sales", "key": ["id"], "auto_create": True}
+    definition = asyncio.run(sink("sql", records, **config))
+    asyncio.run(testing.run_once(cluster.bootstrap, definition))
+    amount = {"name": "amount", "type": "int", "aliases": ["amt"]}
+    registry.add("sales", schema(amount, {"name": "shop", "type": "string", "default": "web"}))
+    assert "2 of the rows of sales match their records, but" in verified(cluster, definition, tmp_path).err
+    database.sql("update sales set amt = 4 where id = 1")
+    said = verified(cluster, definition, tmp_path, expect=10).err
+    assert "1 of the rows" in said and "found 1 difference" in said
 
 
 async def test_transforms_see_json_and_dead_letters_keep_the_stored_bytes(cluster, registry, sink, tmp_path):

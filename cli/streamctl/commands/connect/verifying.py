@@ -82,6 +82,9 @@ def _report(invocation: Invocation, results: Sequence[Result]) -> None:
     keys = [(each.table, kind, _key_text(key)) for each in results for kind, key in each.differences]
     details = [Table(("TABLE", "PROBLEM", "KEY"), keys)] if keys else []
     emit(invocation, [_fields(each) for each in results], summary, *details)
+    for each in results:
+        if each.notice:
+            note(each.notice)
     total = sum(sum(each.counts.values()) for each in results)
     if not total:
         note("No differences found.")
@@ -100,7 +103,7 @@ def _fields(result: Result) -> dict[str, object]:
         **{str(kind): count for kind, count in result.counts.items()},
         "changing": result.unsettled,
         "differences": [{"problem": kind, "key": _key_text(key)} for kind, key in result.differences],
-        "notes": result.notes,
+        "notes": [*result.notes, result.notice] if result.notice else result.notes,
     }
 
 

@@ -18,7 +18,7 @@ from streamkeep.connect.control.log import ControlLog
 from streamkeep.connect.control.operations import live_workers, task_views
 from streamkeep.connect.errors import Refused, Unavailable
 from streamkeep.connect.records import Record, size_of
-from streamkeep.connect.schemas import schema_decoder
+from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.runtime import Runtime
 from streamkeep.connect.tasks.sink_consumer import records_of
@@ -57,6 +57,8 @@ class Result:
     """The number of keys that could not be compared because they changed during the comparison."""
     notes: list[str] = field(default_factory=list)
     """Notes for the user about anything that may explain the differences."""
+    notice: str = ""
+    """What the user must know even if there are none."""
 
 
 class Comparison:
@@ -86,7 +88,7 @@ class Comparison:
         decoder = schema_decoder(connector, self._runtime.context())
         transforms: list[Transform] = [decoder, *factory.transforms] if decoder else factory.transforms
         async with aclosing(connector.compared_tables(topics, transforms)) as tables:
-            return [await self._compare(table) async for table in tables]
+            return [await self._compare(table, decoder) async for table in tables]
 
     async def _sink_topics(self) -> list[str]:
         definition = self._runtime.definition
@@ -96,7 +98,7 @@ class Comparison:
             topics |= {each.name for each in listed} - {definition.dead_letters}
         return sorted(topics)
 
-    async def _compare(self, table: ComparedTable) -> Result:
+    async def _compare(self, table: ComparedTable, decoder: SchemaDecoder | None) -> Result:
         result = Result(table.name, table.topics, notes=list(table.notes))
         with closing(Ledger()) as ledger:
             await self._catch_up(table)
@@ -107,7 +109,13 @@ class Comparison:
                     self._on_progress(table.name, "reading the table", result.rows)
             if not await self._catch_up(table):
                 result.notes.append("The connector is not running, so it has not copied recent changes.")
-            result.notes += await self._read_topics(table, ledger)
+            result.notes += await self._read_topics(table, ledger, decoder)
+            if older := ledger.count_older_forms():
+                result.notice = (
+                    f"{older:,} of the rows of {table.name} match their records, but lack the names or "
+                    "defaults of the newest schema. To write them again, stop the connector and run: "
+                    f"streamctl connect offsets {self._runtime.definition.name} --reset"
+                )
             for mismatch in ledger.mismatches():
                 if not mismatch.is_settled:
                     result.unsettled += 1
@@ -144,7 +152,9 @@ class Comparison:
         views = task_views(self._log, entry, await live_workers(self._log)) if entry else []
         return any(each.status.state in _WORKING_STATES for each in views)
 
-    async def _read_topics(self, table: ComparedTable, ledger: Ledger) -> list[str]:
+    async def _read_topics(
+        self, table: ComparedTable, ledger: Ledger, decoder: SchemaDecoder | None
+    ) -> list[str]:
         """Read the topics that `table` is compared with, and add each record's key and hash to `ledger`, the
         comparison's working database. Return a note for each topic whose oldest records have been deleted."""
         ends, count = await _end_offsets(self._client, table.topics), 0
@@ -155,7 +165,10 @@ class Comparison:
             async with aclosing(_pages(self._client, consumer, ends)) as pages:
                 async for page in pages:
                     for partition, records in page.items():
-                        _add_to_ledger(ledger, partition, await table.changes(records), table.offsets)
+                        changes = await table.changes(records)
+                        if decoder is not None:
+                            changes = await _with_older_forms(changes, records, table, ledger, decoder)
+                        _add_to_ledger(ledger, partition, changes, table.offsets)
                         count += len(records)
                     self._on_progress(table.name, "reading the topics", count)
             starts = await consumer.beginning_offsets(list(ends))
@@ -181,6 +194,30 @@ async def _pages(
                     page, count, size = {}, 0, 0
         ends = await confirmed_ends(client, ends)
     yield page
+
+
+async def _with_older_forms(
+    changes: Sequence[Change],
+    records: Sequence[Record],
+    table: ComparedTable,
+    ledger: Ledger,
+    decoder: SchemaDecoder,
+) -> list[Change]:
+    """Replace the changes of the records that the sink has written before their schema got a newer version.
+    Their rows match them only as their own schema has them.
+    """
+
+    def unmatched(candidates: Sequence[Change]) -> set[int | None]:
+        return {record.offset for key, digest, record in candidates if not ledger.has_row(key, digest)}
+
+    offsets = unmatched(changes)
+    own = [it for each in records if each.offset in offsets and (it := decoder.as_written(each)) is not None]
+    older = await table.changes(own) if own else []
+    offsets = {each.record.offset for each in older} - unmatched(older)
+    older = [each for each in older if each.record.offset in offsets]
+    ledger.add_older_forms((key, digest) for key, digest, _ in older)
+    kept = [each for each in changes if each.record.offset not in offsets]
+    return sorted([*kept, *older], key=lambda each: each.record.offset or 0)
 
 
 def _add_to_ledger(

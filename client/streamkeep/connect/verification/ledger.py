@@ -24,6 +24,7 @@ pragma cache_size = -32000;
 create table table_rows (key blob primary key, digest blob) without rowid;
 create table topic_rows (key blob primary key, digest blob, partition text, time_ms int) without rowid;
 create table later_records (key blob, digest blob, primary key (key, digest)) without rowid;
+create table older_forms (key blob, digest blob, primary key (key, digest)) without rowid;
 """
 # A key is in several partitions only after partitions were added. Then the newest record counts.
 _APPLY = """
@@ -100,6 +101,20 @@ class Ledger:
     def add_later_records(self, records: Iterable[tuple[bytes, Digest]]) -> None:
         """Store the keys and hashes of records that may have been produced after the table was read."""
         self._database.executemany("insert or ignore into later_records values (?, ?)", records)
+
+    def has_row(self, key: bytes, expected: Digest) -> bool:
+        """Return whether the table agrees with a record's hash."""
+        row = self._database.execute("select digest from table_rows where key = ?", [key]).fetchone()
+        return agrees(row[0] if row else DELETED, expected)
+
+    def add_older_forms(self, records: Iterable[tuple[bytes, Digest]]) -> None:
+        """Note the records that match their rows only without the changes of their newest schema."""
+        self._database.executemany("insert or ignore into older_forms values (?, ?)", records)
+
+    def count_older_forms(self) -> int:
+        """Return how many of those records are the last of their key."""
+        query = "select count(*) from older_forms join topic_rows using (key, digest)"
+        return int(self._database.execute(query).fetchone()[0])
 
     def mismatches(self) -> Iterator[Mismatch]:
         """Yield the keys for which the table and the topic disagree."""
