@@ -111,8 +111,9 @@ def _query(
 
     topics = [topic.name for topic in ask(invocation, lambda cluster: cluster.admin.list_topics())]
 
-    from streamctl.sql.session import Options, Session
+    from streamctl.sql.session import HELD_BYTES, Options, Session
 
+    held_bytes = 0 if invocation.output == "table" else HELD_BYTES  # A table shows only the first rows.
     security = security_of(invocation)
     if registry := optional_registry(invocation):
         table_options["value_serializer"] = json_view(registry)
@@ -125,7 +126,9 @@ def _query(
             tls=security.tls,
             credentials=security.credentials,
         ) as client,
-        Session(client, topics, Options(folder, memory_bytes, table_options)) as session,
+        Session(
+            client, topics, Options(folder, memory_bytes, table_options, held_bytes=held_bytes)
+        ) as session,
     ):
         results = session.run(query, as_json=invocation.output in ("json", "yaml"))
         pieces = chain.from_iterable(_formatted(each, invocation.output, max_rows) for each in results)

@@ -23,6 +23,7 @@ _BY_SECOND_ARGUMENT = re.compile(r"arg_?m(in|ax).*|m(in|ax)_by")
 _KEEPS_TEXT = re.compile(
     r"[lr]?trim|lower|upper|replace|nullif|ifnull|if|concat|\|\||first(_value)?|last(_value)?|nth_value|lag|lead"
     r"|any_value|arbitrary|mode|unnest|list|array_agg|list_value|row|struct_pack|(list|array|struct)_extract"
+    r"|(row_|array_)?to_json|(list|array)_(transform|filter|slice|distinct|reverse|concat)|flatten"
 )
 """The functions whose result is still the text of their argument, for the purpose of comparing it."""
 _QUERY_START = re.compile(rb"(?i)(select|from|with)\b")
@@ -79,8 +80,16 @@ class TextUses:
             renamed = node.get("column_name_alias") or node.get("aliases") or []
             if node.get("type") == "SET_OPERATION_NODE" and any(map(self._has_text, _outputs(node))):
                 renamed = [_output_name(each) for each in _outputs(node)]
+            if str(node.get("function_name")).lower().startswith(("list_", "array_")):
+                renamed = self._item_names(operands_of(node))
             self._names.update(name.lower() for name in renamed if name)
         return len(self._names) > before
+
+    def _item_names(self, operands: list[Node]) -> list[str]:
+        """Return the parameters of a list function's lambda, if the list may hold the column's text."""
+        heads = [each["lhs"] for each in operands[1:] if each["class"] == "LAMBDA"]
+        names = [name for each in nodes_of(heads) for name in each.get("column_names", ())]
+        return names if names and self._has_text(operands[0]) else []
 
     def _compared_by(self, node: Node) -> Iterator[Node]:
         """Yield the expressions whose values a node of the syntax tree orders or compares."""
@@ -115,11 +124,6 @@ class TextUses:
             return last in self._names and self._other_columns.isdisjoint(holders[:1])
         if kind in ("STAR", "POSITIONAL_REFERENCE"):
             return True
-        if kind == "SUBQUERY":
-            return any(map(self._has_text, _outputs(expression["subquery"]["node"])))
-        if kind == "CASE":
-            results = [each["then_expr"] for each in expression["case_checks"]]
-            return any(map(self._has_text, [*results, expression["else_expr"]]))
         operands = operands_of(expression)
         if name in _EXTRACTS or expression.get("type") in ("ARRAY_EXTRACT", "STRUCT_EXTRACT"):
             member = str((operands[-1].get("literal") or {}).get("text", "")).rpartition(".")[2]
@@ -127,15 +131,23 @@ class TextUses:
             return (is_own and member.lower() in self._names) or (
                 name != "->>" and self._has_text(operands[0])
             )
-        if _BY_SECOND_ARGUMENT.fullmatch(name):
-            operands = operands[:1]
-        keeps_text = (
-            _KEEPS_TEXT.fullmatch(name)
-            or _ORDERING_FUNCTION.fullmatch(name)
-            or expression.get("type") in ("OPERATOR_COALESCE", "OPERATOR_TRY", "COLLATE")
-            or (kind == "CAST" and not _is_typed(expression))
-        )
-        return bool(keeps_text) and any(map(self._has_text, operands))
+        return any(map(self._has_text, passed_on(expression)))
+
+
+def passed_on(expression: Node) -> list[Node]:
+    """Return the expressions whose values may be the result of this one, or parts of that result."""
+    kind, name = expression.get("class"), expression.get("function_name", "").lower()
+    if kind == "SUBQUERY":
+        return _outputs(expression["subquery"]["node"])
+    if kind == "CASE":
+        return [*(each["then_expr"] for each in expression["case_checks"]), expression["else_expr"]]
+    keeps_text = (
+        _KEEPS_TEXT.fullmatch(name)
+        or _ORDERING_FUNCTION.fullmatch(name)
+        or expression.get("type") in ("OPERATOR_COALESCE", "OPERATOR_TRY", "COLLATE")
+        or (kind == "CAST" and not _is_typed(expression))
+    )
+    return operands_of(expression)[: 1 if _BY_SECOND_ARGUMENT.fullmatch(name) else None] if keeps_text else []
 
 
 def query_of(sql: str) -> str:

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import re
 import threading
+from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, field, replace
@@ -28,8 +29,9 @@ from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.topic_table import fields_of, quoted, report_unfinished, with_text
-from streamkeep_common.limits import GIB
+from streamkeep_common.limits import GIB, MIB
 
+HELD_BYTES = 64 * MIB
 _FETCH_ROWS = 2_048
 _MISSING_TABLE = re.compile(r"Table with name (.+?) does not exist(!| because schema)")
 _SELF_REFERENCE = re.compile(r'Circular reference to CTE "(.+?)"')
@@ -40,6 +42,7 @@ _STATUS_COLUMNS = (["Count"], ["Success"])
 _SHOW_TABLES = re.compile(r"\s*show\s+(all\s+)?tables\s*;?\s*", re.IGNORECASE)
 _EXACT_NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|DECIMAL\(\d+,\d+\)")
 _NESTED = re.compile(r"(STRUCT|MAP)\(|.*\]$", re.DOTALL)
+_PLAIN = re.compile(rf"VARCHAR|BOOLEAN|FLOAT|DOUBLE|{_EXACT_NUMBER.pattern}")
 _TOPIC_SCHEMA = "memory.streamkeep_topics"
 """The DuckDB schema that holds a view of each topic in use.
 
@@ -75,6 +78,10 @@ class Options:
     """The limit on the temporary files that DuckDB writes when a query exceeds its memory.
 
     It applies only if `is_restricted` is set, as it is for queries from the web console.
+    """
+    held_bytes: int = 0
+    """How much of a result with times or nested values is computed before its first rows are returned. Until
+    then, the statement can start over if a value does not have its inferred type.
     """
 
 
@@ -153,20 +160,19 @@ class Session:
                 if result is not None:
                     yield result
 
-    def _start(self, *, has_rows: bool, as_json: bool) -> Result | None:
+    def _start(self, as_text: Collection[str] = (), *, has_rows: bool, as_json: bool) -> Result | None:
         """Run the statement up to its first rows.
 
         If it fails because it takes a time or a struct for text where `_value` is out of reach, or because a
         value does not have the type that the sample suggested, it is tried again with such columns as text.
         """
-        self._as_text = ()
+        self._as_text = as_text
         try:
             return self._first_rows(has_rows=has_rows, as_json=as_json)
         except CommandError as error:
             for names in self._text_candidates(error):
-                self._as_text = names
                 with suppress(CommandError):
-                    result = self._first_rows(has_rows=has_rows, as_json=as_json)
+                    result = self._start([*as_text, *names], has_rows=has_rows, as_json=as_json)
                     cause = error.__cause__
                     reason = cause.problem if isinstance(cause, ColumnError) else str(cause).splitlines()[0]
                     self._warnings.append(
@@ -186,9 +192,11 @@ class Session:
         rich.pop("_key", None)
         if isinstance(misfit := error.__cause__, ColumnError):
             return [
-                [name] for name, it in rich.items() if it.name == misfit.field and it.origin == "inferred"
+                [name]
+                for name, it in rich.items()
+                if it.name == misfit.field and it.origin == "inferred" and name not in self._as_text
             ]
-        if not _TYPE_ERROR.search(error.message):
+        if self._as_text or not _TYPE_ERROR.search(error.message):
             return []
         named = [name for name in rich if re.search(_word(name), self._statement, re.IGNORECASE)]
         return [[name] for name in named] + ([named] if len(named) > 1 else [])
@@ -400,11 +408,15 @@ class Session:
             else f"#{number}::varchar"
             for number, each in enumerate(types, 1)
         )
-        return Result(relation.columns, types, is_numeric, self._chunks(relation.project(", ".join(cells))))
+        fields = (it for table in self._in_views.values() for it in fields_of(table).values())
+        may_misfit = any(it.as_text and it.origin == "inferred" for it in fields)
+        held_bytes = self._options.held_bytes if may_misfit and not all(map(_PLAIN.fullmatch, types)) else 0
+        chunks = self._chunks(relation.project(", ".join(cells)), held_bytes)
+        return Result(relation.columns, types, is_numeric, chunks)
 
-    def _chunks(self, relation: duckdb.DuckDBPyRelation) -> Iterator[Sequence[Row]]:
+    def _chunks(self, relation: duckdb.DuckDBPyRelation, held_bytes: int) -> Iterator[Sequence[Row]]:
         with self._reporting_errors(), relation.to_arrow_reader(_FETCH_ROWS) as reader:
-            for batch in reader:
+            for batch in _held_back(iter(reader), held_bytes):
                 yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))
 
     @contextmanager
@@ -437,6 +449,17 @@ class Session:
             return []
         notices = (notice for uses, notice in self._current_text_uses() if uses.is_mentioned(self._statement))
         return [notice_text(each, is_console=self._options.is_restricted) for each in notices]
+
+
+def _held_back(batches: Iterator[pa.RecordBatch], size_bytes: int) -> Iterator[pa.RecordBatch]:
+    """Yield the batches, but none before `size_bytes` of them, or all, have been computed."""
+    held: deque[pa.RecordBatch] = deque()
+    while size_bytes > 0 and (batch := next(batches, None)) is not None:
+        held.append(batch)
+        size_bytes -= batch.nbytes
+    while held:
+        yield held.popleft()
+    yield from batches
 
 
 def _started(chunks: Iterator[Sequence[Row]]) -> Iterator[Sequence[Row]]:

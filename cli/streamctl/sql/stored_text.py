@@ -11,12 +11,14 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from itertools import chain
 from typing import NamedTuple
 
 import duckdb
 
-from streamctl.sql.comparisons import TextUses, operands_of, query_of
+from streamctl.sql.comparisons import TextUses, operands_of, passed_on, query_of
 from streamctl.sql.conditions import Node, nodes_of, parse_tree
+from streamctl.sql.results import BYTE_ORDER_MARK
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.tables.columns import Field
 from streamkeep.tables.topic_table import quoted
@@ -35,6 +37,7 @@ _TAKES_TEXT = re.compile(
 )
 """The functions that take only text. DuckDB refuses another type as their first argument."""
 _TAKES_TEXT_OR_LIST = ("len", "length", "contains", "array_slice", "array_extract")
+_TAKES_PART = ("array_extract", "array_slice", "struct_extract")
 _TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "JSON")
 _TEXT_OPERATOR = re.compile(rf"->|\|\||concat|contains|{'|'.join(_TEXT_TYPES)}", re.IGNORECASE)
 """Matches every statement that may convert a value to text."""
@@ -90,9 +93,9 @@ def _has_converted_operand(nodes: list[Node], uses: TextUses, column_type: Colum
     parts = set(_converted_parts(column_type))
     holders = uses.names_in(nodes)
     for node in nodes:
-        for operand in _text_operands(node):
-            path = _path_of(operand.expression)
-            if not operand.is_converted or holders.isdisjoint(path):
+        converted = [each.expression for each in _text_operands(node) if each.is_converted]
+        for path in chain.from_iterable(map(_paths_of, converted)):
+            if holders.isdisjoint(path):
                 continue
             keys = _extracted_keys(node)
             last = [*path, *keys][-1]
@@ -127,7 +130,8 @@ class _Rewriter:
             pointer = "".join(f"/{each.replace('~', '~0').replace('/', '~1')}" for each in path).replace(
                 "'", "''"
             )
-            stored = f"json_extract_string({quoted(table) + '.' if table else ''}_value, '{pointer}')"
+            value = f"{quoted(table)}._value" if table else "_value"
+            stored = f"json_extract_string(ltrim({value}, '{BYTE_ORDER_MARK}'), '{pointer}')"
             tree = parse_tree(
                 self._database, f"select try({stored})" if self._is_lenient else f"select {stored}"
             )
@@ -178,7 +182,8 @@ class _Rewriter:
         ):
             return None
         changes = ("columns", "expr", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list")
-        is_whole = not any(map(first.get, changes))
+        is_of_table = first.get("relation_name", "").lower() in ("", _alias_of(query["from_table"]).lower())
+        is_whole = is_of_table and not any(map(first.get, changes))
         return self._fields_of(query["from_table"], depth + 1) if is_whole else None
 
 
@@ -266,13 +271,15 @@ def _group_keys(select: Node) -> list[Node]:
     return [*select["group_expressions"], *select["select_list"]] if is_grouped else []
 
 
-def _path_of(expression: Node) -> list[str]:
-    """Return the names by which an expression reaches a column or a part of one, in lower case."""
-    if expression.get("type") in ("ARRAY_EXTRACT", "STRUCT_EXTRACT", "OPERATOR_COALESCE"):
+def _paths_of(expression: Node) -> list[list[str]]:
+    """Return the names, in lower case, of each column or part of one whose value an expression may have."""
+    if names := expression.get("column_names"):
+        return [[each.lower() for each in names]]
+    if str(expression.get("function_name") or expression.get("type")).lower() in _TAKES_PART:
         first, *rest = operands_of(expression)
-        key = _literal_of(rest[0]).lower() if rest and expression["type"] != "OPERATOR_COALESCE" else ""
-        return _path_of(first) + [key] * key.isidentifier()
-    return [each.lower() for each in expression.get("column_names", ())]
+        key = _literal_of(rest[0]).lower() if rest else ""
+        return [path + [key] * key.isidentifier() for path in _paths_of(first)]
+    return [path for each in passed_on(expression) for path in _paths_of(each)]
 
 
 def _extracted_keys(node: Node) -> list[str]:

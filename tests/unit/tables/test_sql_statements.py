@@ -144,6 +144,15 @@ def test_a_csv_column_has_one_type_in_all_files(session, tmp_path, first, second
     assert [warning in each for each in session.warnings()] == [True] * bool(warning)
 
 
+@pytest.mark.parametrize("cell", ["n/a", "many"])
+def test_a_union_of_csv_files_warns_if_it_turns_numbers_into_text(session, tmp_path, cell):
+    (tmp_path / "a.csv").write_text("item,n\ntea,9\npot,80\n")
+    (tmp_path / "b.csv").write_text(f"item,N\ncup,{cell}\n")
+    assert rows(session, "select max(a.n) from 'a.csv', 'b.csv'") == [("80",)] and not session.warnings()
+    rows(session, "select max(n) from (from 'a.csv' union all from 'b.csv')")
+    assert ["is text in b.csv, but not in a.csv" in each for each in session.warnings()] == [True]
+
+
 def test_an_empty_csv_column_takes_the_type_of_the_one_that_it_is_united_with(session, tmp_path):
     (tmp_path / "a.csv").write_text("item,n\ntea,9\npot,80\n")
     (tmp_path / "b.csv").write_text("item,n\ncup,\n")

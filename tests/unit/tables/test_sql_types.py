@@ -14,7 +14,7 @@ from google.protobuf import descriptor_pb2
 
 from streamctl.errors import CommandError
 from streamctl.sql.comparisons import TextUses
-from streamctl.sql.session import Options, Session
+from streamctl.sql.session import HELD_BYTES, Options, Session
 from streamkeep.serializers.registry import JsonView, RegistrySerializer, serializer
 from tests.support.schema_registry import MockRegistry
 from tests.unit.tables.test_sql_session import rows
@@ -36,7 +36,9 @@ def view(registry):
 def session_of(cluster, client, view, tmp_path):
     def session_of(values, keys=None, **options):
         put(client, topic := cluster.topic(), values, keys=keys)
-        options = Options(str(tmp_path), table_options={"value_serializer": view, **options})
+        options = Options(
+            str(tmp_path), table_options={"value_serializer": view, **options}, held_bytes=HELD_BYTES
+        )
         sessions.append(session := Session(client, [topic], options))
         return session, lambda sql: rows(session, sql.replace("TOPIC", f'"{topic}"'))
 
@@ -132,11 +134,43 @@ def test_a_condition_on_stored_text_matches_whatever_else_is_selected(session_of
         "select q->>'at' from (select p as q from TOPIC)",
         "select p.at::varchar from TOPIC group by p",
         "select p['at'] || '' from TOPIC",
+        "select to_json(p)->>'at' from TOPIC",
+        "select max(p)->>'at' from TOPIC",
+        "select min(p.at)::varchar from TOPIC",
+        "select (case when true then p end)->>'at' from TOPIC",
+        "select (select p from TOPIC)->>'at'",
+        "select list_transform([p], lambda x: x->>'at')[1] from TOPIC",
     ],
 )
 def test_text_that_cannot_be_the_stored_one_gives_a_warning(session_of, sql):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z"}}'])
     assert run(sql) == [("2024-03-25 08:00:00+00",)] and "_value->>'p'" in session.warnings()[0]
+
+
+def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
+    session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
+    computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"
+    assert run(f"select {computed} from TOPIC") == [("8", "1!", "1", "2024-03-25")] and not session.warnings()
+
+
+def test_the_members_of_a_struct_are_not_taken_for_the_fields_of_the_topic(session_of):
+    _, run = session_of([b'{"day": "2020-01-01", "p": {"day": "2024-03-25"}}'])
+    for outputs, day in (("p.*", "2024-03-25"), ("p.*, _value", "2024-03-25"), ("o.*", "2020-01-01")):
+        assert run(f"select day::varchar from (select {outputs} from TOPIC o)") == [(day,)]
+
+
+def test_a_record_with_a_byte_order_mark_has_stored_text_too(session_of):
+    _, run = session_of([b'\xef\xbb\xbf{"p": {"at": "2024-03-25T08:00:00Z"}}'])
+    assert run("select p->>'at' from TOPIC") == [("2024-03-25T08:00:00Z",)]
+
+
+def test_all_records_are_shown_although_late_ones_do_not_fit_the_inferred_types(session_of):
+    values = [b'{"t": "2024-03-25T08:00:00Z", "s": {"x": 1}}'] * 60_000
+    values[600], values[-600] = b'{"t": ""}', b'{"s": "gone"}'
+    session, run = session_of(values)
+    found = run("from TOPIC")
+    assert (len(found), found[600][0], found[-600][1]) == (len(values), "", "gone")
+    assert sorted(each[:24] for each in session.warnings()) == [f"The query read {it} as text" for it in "st"]
 
 
 def test_a_member_is_not_taken_for_its_namesake_in_another_column(session_of):
