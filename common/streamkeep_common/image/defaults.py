@@ -1,8 +1,8 @@
 """Resolves a topic's settings: its overrides, then the cluster's defaults, then the coordinators' defaults.
 
-Two kinds of topics do not take every default. A *protected* topic holds the state of the cluster or of a
-library, which is correct only with the settings that it was created with. A mirror has the settings of its
-source, except for the local ones.
+Three kinds of topics do not take every default. Internal topics take only the tier settings. Topics that hold
+the state of a library also take the defaults that keep more. A mirror has the settings of its source, except
+for the local ones.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 from streamkeep_common.image.model import Defaults, TopicImage
 from streamkeep_common.mirroring import LOCAL_SETTINGS
-from streamkeep_common.settings.topic import TIER_SETTINGS, TOPIC_SETTINGS
+from streamkeep_common.settings.topic import COMPACT, NO_CLEANUP, TIER_SETTINGS, TOPIC_SETTINGS
 from streamkeep_common.topics import is_internal
 from streamkeep_proto.v1.settings_pb2 import (
     FROM_CLUSTER,
@@ -24,22 +24,25 @@ from streamkeep_proto.v1.settings_pb2 import (
 
 BUILT_IN: Final = TOPIC_SETTINGS.defaults()
 
-_STATE_SUFFIXES: Final = {
-    **dict.fromkeys((".state", ".keyed", ".about", ".offsets"), "cleanup_policy"),
-    ".dead": "retention_ms",
-}
-"""How the names of Streams' topics and of dead-letter topics end, each with a setting that they override.
+_STATE_SUFFIXES: Final = (".state", ".keyed", ".about", ".offsets")
+_LETTER_OVERRIDES: Final = {"retention_ms": "-1", "timestamp_after_max_ms": "-1"}.items()
+"""The overrides with which every release of the SDK creates the dead-letter topic of a queue or connector."""
 
-They are recognized here, not marked by the SDK, because earlier SDKs create them too.
-"""
+_SAFER_IF_HIGHER: Final = frozenset(
+    {"retention_ms", "delete_retention_ms", "min_compaction_lag_ms", "min_insync_replicas"}
+)
 
 
-def is_protected(topic: TopicImage) -> bool:
-    """Return whether the topic takes only the tier settings from the cluster's defaults."""
-    return is_internal(topic.name) or any(
-        topic.name.endswith(suffix) and setting in topic.overrides
-        for suffix, setting in _STATE_SUFFIXES.items()
-    )
+def holds_state(topic: TopicImage) -> bool:
+    """Return whether the topic looks like one with the state of Streams, or with dead letters.
+
+    They are recognized here, not marked by the SDK, because earlier SDKs and operators create them too.
+    """
+    own = topic.overrides
+    if topic.name.endswith(".dead") or own.items() >= _LETTER_OVERRIDES:
+        return True
+    is_lasting = own.get("cleanup_policy") == COMPACT or own.get("retention_ms") == "-1"
+    return is_lasting and topic.name.endswith(_STATE_SUFFIXES)
 
 
 def taken_by(topic: TopicImage, defaults: Defaults) -> Defaults:
@@ -49,10 +52,20 @@ def taken_by(topic: TopicImage, defaults: Defaults) -> Defaults:
     names = set(LOCAL_SETTINGS if topic.is_mirror else BUILT_IN)
     if topic.internal:
         names -= TIER_SETTINGS
-    return Defaults(
-        _only(defaults.cluster, names & TIER_SETTINGS if is_protected(topic) else names),
-        _only(defaults.coordinator, names),
-    )
+    coordinator = _only(defaults.coordinator, names)
+    if is_internal(topic.name):
+        names &= TIER_SETTINGS
+    elif holds_state(topic):  # It may be an ordinary topic, which must not lose what a default would keep.
+        names &= TIER_SETTINGS | {name for name in defaults.cluster if _is_safer(name, defaults)}
+    return Defaults(_only(defaults.cluster, names), coordinator)
+
+
+def _is_safer(name: str, defaults: Defaults) -> bool:
+    """Return whether the cluster's default for a setting keeps at least what the value beneath it does."""
+    value, beneath = defaults.cluster[name], defaults.coordinator.get(name, BUILT_IN.get(name, ""))
+    if name in _SAFER_IF_HIGHER:
+        return value == "-1" or int(value) >= int(beneath)
+    return (name, value) == ("cleanup_policy", NO_CLEANUP)
 
 
 def resolve(topic: TopicImage, defaults: Defaults) -> TopicImage:

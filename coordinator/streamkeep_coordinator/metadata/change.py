@@ -168,11 +168,14 @@ def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> T
         check_may_change(topic, item.mirror_version)
     check_settings_known(draft.image, given)
     check_tier_settings(draft.image, topic, given)
-    overrides = {name: value for name, value in {**topic.overrides, **wanted}.items() if value is not None}
+    # An override can change which defaults the topic takes, which must not change its other settings.
+    kept = changed_values(topic, resolve(_with_overrides(topic, wanted), draft.image.defaults))
+    changed |= kept.keys() - wanted.keys()
+    wanted = {**kept, **wanted}
     configs = {
         name: text for name, text in topic.kafka_configs.items() if name not in item.unset_kafka_configs
     }
-    after = topic._replace(overrides=overrides, kafka_configs=configs | dict(item.kafka_configs))
+    after = _with_overrides(topic, wanted)._replace(kafka_configs=configs | dict(item.kafka_configs))
     draft.write(
         *_consequences(topic, resolve(after, draft.image.defaults)),
         *kafka_config_records(
@@ -186,6 +189,11 @@ def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> T
     )
     draft.write(*reelect_topic(draft.image, draft.image.topics[topic.topic_id]))
     return success(draft.image.topics[topic.topic_id])
+
+
+def _with_overrides(topic: TopicImage, wanted: Mapping[str, str | None]) -> TopicImage:
+    merged = {**topic.overrides, **wanted}
+    return topic._replace(overrides={name: value for name, value in merged.items() if value is not None})
 
 
 def _consequences(before: TopicImage, after: TopicImage) -> list[MetadataRecord]:

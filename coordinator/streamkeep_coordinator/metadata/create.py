@@ -109,8 +109,9 @@ def create_topic(
     replicas = _replication_factor(draft.image, new, defaults, internal=internal)
     topic = TopicImage(topic_id, new.name, internal=internal)
     check_tier_settings(draft.image, topic, settings)
-    configured = topic._replace(overrides=settings, kafka_configs=new.kafka_configs)
-    check_flush_configs(topic, resolve(configured, draft.image.defaults))
+    if not new.HasField("mirror"):  # A backup of an earlier release may have any configs that it accepted.
+        configured = topic._replace(overrides=settings, kafka_configs=new.kafka_configs)
+        check_flush_configs(topic, resolve(configured, draft.image.defaults))
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))

@@ -30,6 +30,12 @@ def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator
             yield name, effect
     if old.min_insync_replicas < min(new.min_insync_replicas, topic.replication_factor):
         yield "min_insync_replicas", "refuses writes while fewer replicas are in sync"
+    if new.min_insync_replicas < min(old.min_insync_replicas, topic.replication_factor):
+        yield "min_insync_replicas", "acknowledges records that fewer replicas have"
+    if old.timestamp_type != new.timestamp_type == "create":
+        yield "timestamp_type", "lets the producers' timestamps decide what is refused and deleted"
+    if old.timestamp_type != new.timestamp_type == "append":
+        yield "timestamp_type", "replaces the timestamps of new records"
     if new.min_free_bytes > old.min_free_bytes:
         yield "min_free_bytes", "refuses writes while less space is free"
 

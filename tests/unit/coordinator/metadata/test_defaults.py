@@ -1,5 +1,7 @@
 """Defaults lie beneath each topic's overrides, and never weaken state, a mirror or an upgraded topic."""
 
+from dataclasses import replace
+
 import pytest
 
 from streamkeep.admin.settings import carried_settings, overrides_in
@@ -14,6 +16,7 @@ from streamkeep_coordinator.metadata.create import create_topics
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.internal_topics import create_internal_topic
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
+from streamkeep_coordinator.metadata.rebuild import KEEP_EVERYTHING
 from streamkeep_coordinator.metadata.tier_store import enable_tier
 from streamkeep_coordinator.metadata.upgrade import upgrade_features
 from streamkeep_coordinator.services.describe import named_topic_info
@@ -155,8 +158,9 @@ def test_defaults_never_weaken_state_but_can_tier_it():
     site.create_offsets()
     for name in ("__schemas", "__connect", "app.about", "app.offsets", internal_topic("app", "sum", "state")):
         site.create(name, {"cleanup_policy": "compact"})
-    site.create(internal_topic("app", "sum", "keyed"), {"cleanup_policy": "delete"})
+    site.create(internal_topic("app", "sum", "keyed"), {"cleanup_policy": "delete", "retention_ms": "-1"})
     site.create("jobs.dead", {"retention_ms": "-1"})
+    site.create("rebuilt.sum.state", KEEP_EVERYTHING)
     before = site.values()
     assert site.defaults(set=WEAK).changed_topics == 0
     assert site.values() == before
@@ -164,10 +168,68 @@ def test_defaults_never_weaken_state_but_can_tier_it():
     assert [name for name, each in site.values().items() if each.tier == "off"] == ["__consumer_offsets"]
 
 
-def test_no_default_deletes_or_refuses_dead_letters_under_any_name():
+def test_no_default_weakens_dead_letters_whoever_created_their_topic():
     site = Site()
     site.create("rejected", DEAD_LETTERS)
-    assert not site.defaults(set=WEAK).risks
+    site.create("of-release-0.2.0", {"retention_ms": "-1", "timestamp_after_max_ms": "-1"})
+    site.create("of-an-operator.dead")
+    assert site.defaults(set=WEAK | {"min_free_bytes": "1GiB"}).changed_topics == 0
+
+
+@pytest.mark.parametrize("name", ["device.state", "sink.offsets", "letters.dead"])
+@pytest.mark.parametrize(
+    "own", [{}, {"retention_ms": "-1"}, *({"cleanup_policy": each} for each in ("delete", "compact"))]
+)
+@pytest.mark.parametrize("policy", ["delete", "none"])
+def test_a_topic_that_is_named_like_state_keeps_what_the_defaults_keep(name, own, policy):
+    site = Site()
+    lasting = {"retention_ms": "-1", "delete_retention_ms": "30d", "min_compaction_lag_ms": "1d"}
+    site.defaults(set=lasting | {"min_insync_replicas": "3", "cleanup_policy": policy})
+    site.create(name, own)
+    site.create("ordinary", own)
+    assert site.values()[name] == site.values()["ordinary"]
+
+
+def test_a_topic_that_deletes_by_age_is_not_taken_for_state():
+    site = Site()
+    site.create("device.state", {"cleanup_policy": "delete"})
+    site.defaults(set={"retention_ms": "1d"})
+    assert site.told("device.state", "retention_ms") == ("86400000", FROM_CLUSTER)
+
+
+@pytest.mark.parametrize(("old", "new"), [(-1, 86_400_000), (86_400_000, -1)])
+def test_changing_one_setting_changes_no_other(old, new):
+    site = Site()
+    site.defaults(set=WEAK)
+    site.create("device.state", {"retention_ms": str(old)})
+    before = site.values()["device.state"]
+    site.alter("device.state", set={"retention_ms": str(new)})
+    assert site.values()["device.state"] == replace(before, retention_ms=new)
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new"),
+    [
+        ("min_insync_replicas", "2", "1"),
+        ("timestamp_type", "create", "append"),
+        ("timestamp_type", "append", "create"),
+    ],
+)
+def test_fewer_copies_and_other_timestamps_are_risks(name, old, new):
+    site = Site()
+    site.defaults(set={name: old})
+    site.create("t")
+    assert [each.setting for each in site.defaults(set={name: new}).risks] == [name]
+
+
+def test_a_topic_can_be_restored_with_configs_that_only_an_earlier_release_accepted():
+    site, saved = Site(), {"settings": {"durability": "os"}, "kafka_configs": {"flush.ms": "1000"}}
+    with pytest.raises(errors.InvalidSettingError):
+        site.create("t", **saved)
+    site.create("t", **saved, mirror={"state": TOPIC_MIRROR, "link": "restore"})
+    site.become("t", TOPIC_WRITABLE, promotions=[{"partition": 0}])
+    site.alter("t", set={"retention_ms": "1d"})
+    assert site.values()["t"].durability == "os"
 
 
 def test_a_mirror_has_its_sources_values_before_and_after_a_failover_and_a_failback():
