@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -24,7 +24,7 @@ from streamctl.ui.output import emit, note
 
 if TYPE_CHECKING:
     from streamkeep.admin.settings import Settings
-    from streamkeep_proto.v1.coordinator_pb2 import AlterTopicDefaultsResponse, DefaultsRisk
+    from streamkeep_proto.v1.coordinator_pb2 import AlterTopicDefaultsResponse, DefaultsRisk, TopicInfo
 
 TOPICS_NAMED = 50
 
@@ -64,7 +64,7 @@ def defaults(
     A default applies at once to every topic that does not override it. If it may delete records or stop
     writes, the command lists the topics and asks for confirmation; without a terminal, pass --yes.
 
-    Internal topics and the state of Streams, Connect, queues and the registry take only the tier settings.
+    No default weakens internal topics, dead letters, or the state of Streams, Connect and the registry.
 
     \b
     streamctl cluster defaults
@@ -91,17 +91,38 @@ def defaults(
         effects = alter(validate_only=False)
     topics = counted(effects.changed_topics, "topic")
     note(f"{'Would change' if dry_run else 'Changed'} the defaults, and so the settings of {topics}.")
+    if settings:
+        for text in _overridden(settings, ask(invocation, lambda cluster: cluster.admin.describe_topics())):
+            note(text)
     if invocation.is_data:
         _show(invocation, ask(invocation, lambda cluster: cluster.admin.describe_topic_settings()), effects)
 
 
 def _risk_text(risk: DefaultsRisk) -> str:
-    names = list(risk.topics[:TOPICS_NAMED])
-    if others := risk.topic_count - len(names):
+    return f"The new {risk.setting} {risk.effect} in {_topics_text(risk.topics, risk.topic_count)}."
+
+
+def _overridden(settings: Mapping[str, str], topics: Sequence[TopicInfo]) -> Iterator[str]:
+    """Name the topics that keep another value. Upgrades, failovers and rebuilds write overrides too."""
+    from streamkeep.admin.settings import overrides_in
+    from streamkeep_common.settings import TOPIC_SETTINGS
+    from streamkeep_common.topics import is_internal
+
+    overrides = {each.name: overrides_in(each) for each in topics if not is_internal(each.name)}
+    for name in (each for each in settings if each in TOPIC_SETTINGS):
+        value = TOPIC_SETTINGS[name].canonical(settings[name])
+        if names := sorted(topic for topic, own in overrides.items() if own.get(name, value) != value):
+            yield (
+                f"{name} is overridden in {_topics_text(names, len(names))}. "
+                f"`streamctl topic alter TOPIC --unset {name}` removes an override."
+            )
+
+
+def _topics_text(topics: Sequence[str], count: int) -> str:
+    names = list(topics[:TOPICS_NAMED])
+    if others := count - len(names):
         names.append(f"{others} more")
-    return (
-        f"The new {risk.setting} {risk.effect} in {counted(risk.topic_count, 'topic')}: {', '.join(names)}."
-    )
+    return f"{counted(count, 'topic')}: {', '.join(names)}"
 
 
 def _show(

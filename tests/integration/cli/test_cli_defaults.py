@@ -28,7 +28,7 @@ def test_a_default_reaches_the_topics_without_an_override_once_it_is_confirmed(t
         assert [each["topics"] for each in planned["risks"]] == [["plain"]]
         assert retention("plain") == ("604800000", "default")
 
-        streamctl(*shorten, "--yes")
+        assert "retention_ms is overridden in 2 topics: declared, own." in streamctl(*shorten, "--yes").err
         assert streamctl("cluster", "defaults", "-o", "json").json["sources"]["retention_ms"] == "cluster"
         streamctl("topic", "create", "copy", "--like", "plain")
         assert retention("plain") == retention("copy") == ("86400000", "cluster")
