@@ -61,11 +61,13 @@ def setting_changes(
     configs: Sequence[IncrementalConfig],
     topic: TopicImage | None,
     known: Mapping[str, TopicConfig] = TOPIC_CONFIGS,
+    *,
+    defaults: Mapping[str, str] = BUILT_IN,
 ) -> SettingChanges:
     """Translate a client's Kafka config changes into changes to a topic, which is None if it starts afresh.
 
-    `known` has the names that stand for settings. Raises InvalidRequestError, UnknownSettingError or
-    InvalidSettingError.
+    `known` has the names that stand for settings, and `defaults` the values of those that are not set. Raises
+    InvalidRequestError, UnknownSettingError or InvalidSettingError.
     """
     for name, count in Counter(config.name for config in configs).items():
         if count > 1:
@@ -89,7 +91,7 @@ def setting_changes(
         else:
             changes.configs[name] = _new_value(config, row.type, current.get(name, BUILT_IN[row.setting]))
             changes.set[row.setting] = row.to_setting(changes.configs[name])
-    _check_lags(changes, {} if topic is None else topic.settings)
+    _check_lags(changes, {} if topic is None else topic.settings, {**BUILT_IN, **defaults})
     return changes
 
 
@@ -102,11 +104,11 @@ def check_stays_tiered(image: ClusterImage, topic: TopicImage, changes: SettingC
         )
 
 
-def _check_lags(changes: SettingChanges, current: Mapping[str, str]) -> None:
+def _check_lags(changes: SettingChanges, current: Mapping[str, str], defaults: Mapping[str, str]) -> None:
     """Refuse a change after which the least compaction lag would exceed the greatest."""
-    if changes.set.keys().isdisjoint(_LAGS):
+    if {*changes.set, *changes.unset}.isdisjoint(_LAGS):
         return
-    after = {**BUILT_IN, **current, **{name: BUILT_IN[name] for name in changes.unset}, **changes.set}
+    after = {**defaults, **current, **{name: defaults[name] for name in changes.unset}, **changes.set}
     least_ms, greatest_ms = (int(after[name]) for name in _LAGS)
     if 0 <= greatest_ms < least_ms:
         raise InvalidSettingError(

@@ -266,7 +266,9 @@ class ConfigHandlers(Handlers):
         image = self.broker.image()
         topic = image.topic(name)
         try:
-            changes = setting_changes(resource.configs, None if resets_others else topic)
+            changes = setting_changes(
+                resource.configs, None if resets_others else topic, defaults=image.defaults.cluster
+            )
             if resets_others and topic is not None:
                 check_stays_tiered(image, topic, changes)
         except StreamkeepError as error:

@@ -93,7 +93,7 @@ class TopicHandlers(Handlers):
         values = {each.name: each.value for each in topic.configs}  # As in Kafka, the last value counts.
         configs = [IncrementalConfig(name=name, value=value) for name, value in values.items()]
         try:
-            changes = setting_changes(configs, None)
+            changes = setting_changes(configs, None, defaults=self.broker.image().defaults.cluster)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(topic.name, changes.ignored)

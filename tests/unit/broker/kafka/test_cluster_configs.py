@@ -69,6 +69,16 @@ async def test_a_broker_config_that_would_have_no_effect_is_refused(world, clien
 
 
 @three_brokers
+async def test_the_compaction_lags_are_compared_with_their_defaults(world, client):
+    await create(client, {0: [1]})
+    least, greatest = "min.compaction.lag.ms", "max.compaction.lag.ms"
+    assert not await alter(client, "", (SET, f"log.cleaner.{least}", "5000"), kind=BROKER)
+    assert await replace_all(client, "t", {greatest: "1000"}) == ErrorCode.INVALID_CONFIG
+    assert not await replace_all(client, "t", {least: "0", greatest: "1000"})
+    assert await alter(client, "t", (DELETE, least, None)) == ErrorCode.INVALID_CONFIG
+
+
+@three_brokers
 async def test_a_limit_on_unflushed_records_is_refused_where_nothing_flushes(world, client):
     await create(client, {0: [1]})
     unflushed, limit = (SET, "streamkeep.durability", "os"), (SET, "flush.messages", "1")
