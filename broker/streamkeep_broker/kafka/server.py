@@ -13,6 +13,7 @@ from streamkeep_broker.kafka.metrics import KafkaMetrics
 from streamkeep_broker.kafka.registry import FAMILIES
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.image import KAFKA_FEATURE_LEVEL
+from streamkeep_common.kafka_rows import compiled
 from streamkeep_common.seams import ByteStream, Listener, Service, Workers
 from streamkeep_common.server.listeners import SecurityMetrics
 from streamkeep_common.server.metrics import Metrics
@@ -56,6 +57,8 @@ class KafkaServer:
         )
         self._security_metrics = security_metrics
         self._workers = workers
+        if compiled.form() != "compiled":
+            _logger.warning("Kafka records are handled by the slower Python converter: %s", compiled.remedy())
 
     async def listen(self, settings: ListenerSettings) -> Listener:
         """Start a listener. Raises OSError if its address or its TLS files cannot be used."""

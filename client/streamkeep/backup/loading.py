@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
+from itertools import chain
 
 from streamkeep.backup.archive import Backup, Meter
 from streamkeep.backup.pieces import Piece
@@ -61,8 +63,9 @@ class Loading:
                 if chunks is None:
                     # Otherwise a producer's later commit would also commit what a lost marker had aborted.
                     appender.skip_to(piece.stop_offset, abort_open_transactions=True)
-                for chunk in chunks or ():
+                for chunk in chain.from_iterable(map(Chunk.as_columns, chunks or ())):
                     _append(appender, chunk, point.log_start_offset)
+                    await asyncio.sleep(0)  # Converting a whole object may take seconds.
             # The limit lets a tiered topic upload, so that a restore need not fit on the disks.
             await appender.flush()
             appender.set_limits(log_start_offset=point.log_start_offset, compaction_limit=point.stable_offset)

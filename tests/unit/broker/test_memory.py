@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from streamkeep_broker.groups.queues import frames, links
-from streamkeep_broker.kafka.records import cache
 from streamkeep_broker.memory import KAFKA_CACHE_BYTES, QUEUES_BYTES, needed_bytes
+from streamkeep_broker.services import batch_cache
 from streamkeep_common.limits import MIB
 from streamkeep_common.settings import BrokerSettings
 
@@ -12,7 +12,7 @@ SIZING = Path(__file__).parents[3] / "docs" / "operations" / "sizing.md"
 
 
 def test_the_formula_counts_the_buffers_that_the_broker_has():
-    assert KAFKA_CACHE_BYTES == cache.CACHE_BYTES
+    assert KAFKA_CACHE_BYTES == batch_cache.CACHE_BYTES
     assert QUEUES_BYTES == frames.CACHE_BYTES + links.HOST_UNSENT_BYTES
 
 

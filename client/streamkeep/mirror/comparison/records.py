@@ -20,6 +20,8 @@ from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError
 from streamkeep_common.findings import Finding
+from streamkeep_common.limits import MAX_RECORDS_BYTES
+from streamkeep_common.records import codec_of, decompress
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
@@ -93,8 +95,12 @@ async def _has_same_batches(
         async with aclosing(logs.frames(partition, start, point.end_offset)) as frames:
             async for header, frame in frames:
                 if header.base_offset >= start and header.records_bytes:
-                    total.update(repr(header._replace(leader_epoch=0, header_crc32c=0)).encode())
-                    total.update(memoryview(frame)[-header.records_bytes :])
+                    # The source compresses Kafka's rows anew for each fetch, perhaps with another library.
+                    payload = frame[-header.records_bytes :]
+                    records = decompress(codec_of(header.attributes), payload, max_bytes=MAX_RECORDS_BYTES)
+                    plain = header._replace(records_crc32c=0, records_bytes=len(records))
+                    total.update(repr(plain._replace(leader_epoch=0, header_crc32c=0)).encode())
+                    total.update(records)
         return total.digest()
 
     return await digest(source) == await digest(destination)

@@ -11,12 +11,21 @@ from streamkeep_common.errors import CorruptBatchError, CorruptDataError
 from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, MIB
 from streamkeep_common.records import FRAME_HEADER_BYTES, TRANSACTIONAL, FrameHeader, unpack_header
 from streamkeep_common.records.compacted import rest_of_frame
-from streamkeep_common.records.frame import COMPACTED, TOMBSTONES_DROPPED, pack_header, verified_header
+from streamkeep_common.records.frame import (
+    COMPACTED,
+    ROWS,
+    TOMBSTONES_DROPPED,
+    has_rows,
+    pack_header,
+    verified_header,
+)
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 CHUNK_BYTES = MIB
 """The size at which no more batches are added to a chunk, so that every chunk fits into one append request.
 """
+CONVERTED_AT_ONCE = 50_000
+"""How many records of Kafka's rows are converted for one chunk, so that other tasks can run in between."""
 
 
 class Chunk(NamedTuple):
@@ -47,6 +56,29 @@ class Chunk(NamedTuple):
             )
         rest = rest_of_frame(self.frames[: header.frame_bytes], header, offset)
         return self._replace(base_offset=offset, frames=rest + self.frames[header.frame_bytes :])
+
+    def as_columns(self) -> Iterator[Chunk]:
+        """Yield the same batches in one or more chunks, with Kafka's rows converted as a fetch would.
+
+        Only a bucket's objects have rows, and a mirror does not accept them.
+        """
+        if not has_rows(self.frames):
+            yield self
+            return
+        from streamkeep_common.records.row_payload import columns_frame  # lazy: only a restore needs it
+
+        frames: list[bytes] = []
+        base_offset, size_bytes, count = self.base_offset, 0, 0
+        for header, frame in self.split():
+            frames.append(columns_frame(header, frame) if header.attributes & ROWS else frame)
+            size_bytes, count, end = (
+                size_bytes + len(frames[-1]),
+                count + header.record_count,
+                header.next_offset,
+            )
+            if size_bytes >= CHUNK_BYTES or count >= CONVERTED_AT_ONCE or end == self.next_offset:
+                yield self._replace(base_offset=base_offset, next_offset=end, frames=b"".join(frames))
+                frames, base_offset, size_bytes, count = [], end, 0, 0
 
     def split(self) -> Iterator[tuple[FrameHeader, bytes]]:
         """Yield each frame with its unpacked header."""
