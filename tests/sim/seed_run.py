@@ -8,11 +8,12 @@ import logging
 import random
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from typing import TypeVar
 from unittest.mock import patch
 
+from tests.sim.both_kinds import both_kinds
 from tests.sim.simulation import Simulation, run_simulation
 
 W = TypeVar("W")
@@ -57,16 +58,19 @@ def run_story(
     shortened: AbstractContextManager[object],
     keep_trace: bool = False,
     last: int = 100,
+    has_rows: bool = False,
 ) -> Result:
     """Raises SeedFailedError, with the last events (all of them, network too, with `keep_trace`).
 
     While `shortened` is entered, constants of the shipping code are smaller, so that what they delay happens.
+    With `has_rows`, partitions hold both kinds of payload.
     """
     recent: deque[str] = deque(maxlen=None if keep_trace else last)
 
     async def remember(simulation: Simulation) -> Result:
         simulation.trace.remember(recent, all_kinds=keep_trace)
-        return await story(simulation)
+        with both_kinds(simulation) if has_rows else nullcontext():
+            return await story(simulation)
 
     try:
         with shortened, _garbage_left(), _no_failed_assertions():

@@ -28,7 +28,10 @@ EXACT = "a backup restores its point exactly"
 COMPLETES = "a backup completes while records are being deleted"
 KEPT = "a restore deletes nothing until the operator applies the retention"
 RESUMES = "applications resume in a restored cluster"
-REQUIRED = ("restore killed", "backup killed", "broker killed", "recovered", "disks restored", "object lost")
+REQUIRED = (
+    *("restore killed", "backup killed", "broker killed", "recovered", "disks restored", "object lost"),
+    "rows stored",
+)
 FAULTS = BucketFaults(failure=0.05, lost_response=0.05, late=0.03, slow=0.03, late_s=1.0)
 KEYS = 3
 OLD_MS = 3_600_000
@@ -247,4 +250,4 @@ async def story(simulation):
 
 def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=few_partitions(), keep_trace=keep_trace)
+    return run_story(seed, story, shortened=few_partitions(), keep_trace=keep_trace, has_rows=True)

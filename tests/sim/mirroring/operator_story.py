@@ -375,4 +375,4 @@ async def story(simulation):
 
 def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace)
+    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace, has_rows=True)

@@ -22,6 +22,7 @@ from tests.sim.violation import require
 PROGRESS = "the link and the applications recover"
 
 REQUIRED = (
+    "rows stored",
     *(
         f"{command} {end}"
         for command in ("switchover", "failover", "failback")
@@ -341,4 +342,4 @@ def shortened():
 
 def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace)
+    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace, has_rows=True)

@@ -46,6 +46,7 @@ PROGRAMS_REQUIRED = (
     "job killed its worker",
 )
 REQUIRED = (
+    "rows stored",
     *PROGRAMS_REQUIRED[-8:],
     *("queue host killed", "topic leader killed", "queue host isolated", "power cut", "stopped", "split"),
     *("snapshot written", "queue loaded with unfinished records"),
@@ -317,7 +318,9 @@ def shortened():
 
 def run_seed(seed, *, keep_trace=False, is_faulty=True):
     """Raises SeedFailedError."""
-    return run_story(seed, partial(story, is_faulty=is_faulty), shortened=shortened(), keep_trace=keep_trace)
+    return run_story(
+        seed, partial(story, is_faulty=is_faulty), shortened=shortened(), keep_trace=keep_trace, has_rows=True
+    )
 
 
 def run_programs_seed(seed, *, keep_trace=False):

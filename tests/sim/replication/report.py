@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 REQUIRED = (
+    "rows stored",
     "elected",
     "elected from ELR",
     "elected as last resort",

@@ -55,4 +55,5 @@ def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True) ->
         lambda simulation: story(simulation, watch, compaction=compaction and seed % 2 == 1),
         shortened=shortened(watch),
         keep_trace=keep_trace,
+        has_rows=True,
     )

@@ -17,6 +17,7 @@ FAULTS = 8
 PARTITIONS = (("events", 0), ("events", 1), ("expiring", 0))
 
 REQUIRED = (
+    "rows stored",
     *("released", "swept", "aborted batch uploaded", "reread", "records deleted", "expired", "follower read"),
     *("killed", "power cut", "disk replaced", "paused", "cut off", "coordinator killed"),
     *("bucket stalled", "bucket down", "tier off"),
@@ -278,4 +279,4 @@ async def story(simulation):
 
 def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace)
+    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace, has_rows=True)

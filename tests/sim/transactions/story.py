@@ -27,6 +27,7 @@ SMALLER = (
 """Fewer idle partitions and plain clients leave the time of a seed to transactions."""
 
 REQUIRED = (
+    "rows stored",
     *groups_report.REQUIRED,
     "tombstones dropped",
     "copied anew for compaction",
@@ -68,5 +69,9 @@ def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
     watch = Watch()
     return run_story(
-        seed, lambda simulation: story(simulation, watch), shortened=shortened(watch), keep_trace=keep_trace
+        seed,
+        lambda simulation: story(simulation, watch),
+        shortened=shortened(watch),
+        keep_trace=keep_trace,
+        has_rows=True,
     )
