@@ -7,9 +7,9 @@
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
 	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER)) $(addprefix --only ,$(filter records transactions,$(ONLY)))
 
-# RECORDS=1000000 ROUNDS=2 takes about four minutes.
-bench-kafka-protocol: setup ## Kafka's performance tools against both systems; needs java, mvn and cc (RECORDS, ROUNDS, NODES)
-	$(BIN)/python -m tests.bench.kafka_protocol $(if $(RECORDS),--records $(RECORDS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
+# A short run: NODES=1 FORMS=compiled PEERS=kafka ROUNDS=3. PEERS=kafka omits the last release.
+bench-kafka-protocol: setup ## Kafka's clients, beside Kafka and the last release; needs java, mvn and cc (RECORDS, ROUNDS, NODES, PEERS, FORMS)
+	$(BIN)/python -m tests.bench.kafka_protocol $(if $(PEERS),--peers $(PEERS)) $(if $(FORMS),--forms $(FORMS)) $(if $(RECORDS),--records $(RECORDS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
 
 # PEERS is release, kafka or none; by default both. A short run: RATES=500,2000 DURATION=5 WARM_UP=20.
 bench-fleet: setup ## Many small producers beside the last release and Kafka (RATES, DURATION, PEERS, WARM_UP)

@@ -6,7 +6,7 @@ python -m tests.bench.tiny NAME FOLDER
 import asyncio
 import importlib
 import sys
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from tests.bench.driver import Driver
@@ -25,7 +25,7 @@ SIZES = {
         "--without-kafka",
         {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000, "IDLE_GROUPS": 1, "IDLE_S": 0.1},
     ),
-    "bench.kafka_protocol": ("", {"LATENCY_S": 0.1, "IDLE_PARTITIONS": 2, "IDLE_S": 0.1}),
+    "bench.kafka_protocol": ("", {"LONE_RECORDS": 20, "LATENCY_S": 0.1, "IDLE_PARTITIONS": 2, "IDLE_S": 0.1}),
     "bench.lockstep": ("--rounds 1 --peers none", {"PARTITIONS": 32, "REQUESTS": {1: 6, 32: 6}}),
     "bench.metadata_rate": ("1", {}),
     "bench.metadata_scale": ("100 10", {"RECORDS": 20}),
@@ -79,12 +79,12 @@ def transactions(module, folder):
 
 
 def kafka_protocol(module, folder):
-    module.KAFKA.fetch()
-    with started(folder, kafka=True) as ours:
+    with started(folder, kafka=True) as ours, ExitStack() as stack:
         system = module.System("Streamkeep", ours.kafka_bootstrap, ours.pids("broker"), ours.bootstrap)
-        workloads = module.Workloads(system, replicas=1)
-        workloads.throughput(1_000)
-        workloads.single_records()
+        workloads = module.Workloads(system, module.start_clients(stack, folder), replicas=1, records=2_000)
+        for run in workloads.of_a_round():
+            run()
+        workloads.across_protocols()
         workloads.native_latency()
         workloads.idle_consumer()
     module.report([system, module.System("with empty cells", "", [])])
