@@ -1146,7 +1146,7 @@ class ClusterAdmin:
         ]
 
         async def reassign(some: Sequence[PartitionTarget]) -> Iterable[ReassignmentOutcome]:
-            plan = ExplicitPlan(partitions=some, rate_bytes=rate_bytes, removes_rate=rate_bytes == 0)
+            plan = ExplicitPlan(partitions=some, rate_bytes=rate_bytes or 0, removes_rate=rate_bytes == 0)
             return await self._reassign(ReassignPartitionsRequest(explicit=plan), validate_only=validate_only)
 
         return by_partition(
