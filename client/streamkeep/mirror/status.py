@@ -11,13 +11,13 @@ from itertools import islice
 from streamkeep.mirror import codes
 from streamkeep.mirror.comparison.compare import compare
 from streamkeep.mirror.planning import (
-    FROZEN_DETAIL,
     OF_MIRRORS,
     State,
     TopicPlan,
     is_compacted,
     reported,
     settings_in,
+    state_in_status,
 )
 from streamkeep.mirror.progress.points import Progress, left_out, voided_partitions
 from streamkeep.mirror.progress.state import LinkState
@@ -132,7 +132,8 @@ def topic_status(
     `progress` says how far each partition has been copied. A mirror whose progress is not read, such as a
     paused one, keeps the counts of the status `before`.
     """
-    status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
+    state, detail = state_in_status(plan)
+    status = StoredTopicStatus(topic=name, state=state, detail=detail)
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
     if plan.state is State.PROMOTED and is_growing:
         status.state, status.detail = State.SOURCE_GROWING, _GROWING
@@ -144,11 +145,9 @@ def topic_status(
     if plan.state is not State.COPYING:
         return status
     errors = {number: each.checkpoint.error for number, each in known.items() if each.checkpoint.error}
-    if errors:
+    status.stopped.update(dict(islice(errors.items(), MAX_STOPPED)))
+    if errors and status.state == State.COPYING:
         status.state, status.detail = State.STOPPED, f"{len(errors)} of its partitions cannot be copied"
-        status.stopped.update(dict(islice(errors.items(), MAX_STOPPED)))
-    if plan.source is not None and plan.source.is_frozen:
-        status.state, status.detail = State.SOURCE_FROZEN, FROZEN_DETAIL
     if source_point is not None and known.keys() >= set(range(len(source_point.partitions))):
         status.lag_records = sum(
             max(0, point.end_offset - max(point.log_start_offset, known[number].end_offset))

@@ -236,9 +236,6 @@ class Leader:
             await self._check_readable(source, cluster_id)
             topic.mirror.cuts.extend(await self._first_cuts(source))
             await create_mirror(self._client, topic)
-            if source.unmapped_settings:
-                unmapped = ", ".join(source.unmapped_settings)
-                _logger.warning("these settings of topic %s are not copied: %s", source.name, unmapped)
             return True
         if source is None or mirror is None or plan.state is not State.COPYING:
             return False

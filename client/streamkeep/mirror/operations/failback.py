@@ -51,10 +51,7 @@ from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import (
-    TOPIC_MIRROR,
-    MirrorBranch,
-)
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorBranch
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch, StoredComparison
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 

@@ -242,7 +242,7 @@ class Promotion:
             point, tail = plans.point_to_keep(stored, partitions[each], each.partition), Tail(end)
             # Kafka's batches are all copied as compacted ones, and its restore points ignore transactions.
             kept = end
-            if point is not None and not self._keep_all and not plans.is_from_kafka(stored):
+            if point is not None and not self._keep_all and not (stored and stored.is_from_kafka):
                 kept = await _first_lost(logs, each, point.end_offset, end)
                 tail = await find_tail(logs, each, kept, end, stable_offset=min(point.stable_offset, kept))
             return MirrorLog(each, stable, end, checkpoints[each], point, kept, tail)

@@ -310,17 +310,6 @@ def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
     )
 
 
-def ends_of(stored: Iterable[StoredPoint | None]) -> dict[TopicPartition, int]:
-    """Return each partition's end offset from these saved snapshots of the source's offsets."""
-    points = (each.point for each in stored if each is not None)
-    return {each: partition.end_offset for point in points for each, partition in partitions_of(point)}
-
-
-def is_from_kafka(stored: StoredPoint | None) -> bool:
-    """Return whether there is a stored restore point, and it was taken in a Kafka cluster."""
-    return stored is not None and stored.is_from_kafka
-
-
 def cut_label(operation: str, topic: TopicInfo) -> str:
     """Return a label that identifies an operation's truncation of a topic. The label stays the same if the
     operation is repeated.

@@ -16,9 +16,9 @@ from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.logs.appending import Appender
 from streamkeep.mirror.logs.diverged import DivergedWriter, LogReader
-from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, cut_label, ends_of, refuse
+from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, cut_label, refuse
 from streamkeep.mirror.operations.truncation import DemotionPlan, PromotionPlan
-from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.points import partitions_in, partitions_of
 from streamkeep.mirror.progress.state import LinkState, read_state, state_name
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
@@ -263,7 +263,7 @@ class StoredPoints:
 
         def is_behind(mirror: TopicInfo) -> bool:
             point = self.state.point_of(mirror)
-            reached = ends_of([point])
+            reached = {} if point is None else {at: it.end_offset for at, it in partitions_of(point.point)}
             return point is before[mirror.name] or any(
                 reached.get(each, -1) < ends.get(each, -1) for each in partitions_in([mirror])
             )
