@@ -1,4 +1,4 @@
-"""Write the tables of APIs and topic configs into the guide for Kafka clients, or check that they are fresh.
+"""Write the tables of APIs and topic configs into the Kafka reference, or check that they are fresh.
 
 `python scripts/kafka_doc.py` writes them; with `--check` the exit status is 1 if they differ.
 """
@@ -12,7 +12,7 @@ from documents import ROOT, keep, with_part
 from streamkeep_broker.kafka.configs import config_table
 from streamkeep_broker.kafka.registry import api_table
 
-DOCUMENT = ROOT / "docs/guides/kafka-clients.md"
+DOCUMENT = ROOT / "docs/reference/kafka-compatibility.md"
 
 
 def main() -> int:

@@ -1,7 +1,7 @@
 """Runs one client script against Apache Kafka and against Streamkeep, and compares results and error codes.
 
 It fails for a difference that is not listed here, and for a listed one that has disappeared. Every listed
-difference is described in docs/guides/kafka-clients.md.
+difference is described in docs/reference/kafka-compatibility.md or docs/guides/kafka-clients.md.
 """
 
 import sys
