@@ -24,6 +24,7 @@ from streamkeep_common import version as _version
 if typing.TYPE_CHECKING:
     from streamkeep import errors
     from streamkeep.admin.access import AccessDecision
+    from streamkeep.admin_client import Admin
     from streamkeep.client import Client
     from streamkeep.consumer.consumer import Consumer
     from streamkeep.consumer.interceptors import ConsumerInterceptor
@@ -31,7 +32,6 @@ if typing.TYPE_CHECKING:
     from streamkeep.consumer.records import ConsumedBatch, Record
     from streamkeep.errors import StreamkeepError
     from streamkeep.groups.offsets import CommittedOffset
-    from streamkeep.mirror_admin import Admin
     from streamkeep.offsets import AtTime
     from streamkeep.producer.delivery import Deliveries, Delivery, RecordMetadata
     from streamkeep.producer.interceptors import ProducerInterceptor
@@ -51,7 +51,7 @@ __version__ = _version.VERSION
 _MODULES = {
     "AccessDecision": "streamkeep.admin.access",
     "Acl": "streamkeep_common.image.access",
-    "Admin": "streamkeep.mirror_admin",
+    "Admin": "streamkeep.admin_client",
     "AtTime": "streamkeep.offsets",
     "Client": "streamkeep.client",
     "CommittedOffset": "streamkeep.groups.offsets",

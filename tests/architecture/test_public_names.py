@@ -83,7 +83,8 @@ def test_a_program_loads_of_the_sdk_what_it_uses() -> None:
     assert loaded.stdout.splitlines() == ["[]", "['asyncio']"]
 
 
-def test_the_base_of_admin_keeps_its_released_name() -> None:
+def test_admin_and_its_base_keep_their_released_paths() -> None:
     module = importlib.import_module("streamkeep.admin.admin")
     assert module.Admin is module.ClusterAdmin
     assert issubclass(streamkeep.Admin, module.Admin)
+    assert importlib.import_module("streamkeep.mirror_admin").Admin is streamkeep.Admin

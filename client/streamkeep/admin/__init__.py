@@ -4,5 +4,5 @@
 
 - `admin.ClusterAdmin` has most of the methods. The SDK's own queues, Streams, Connect and mirroring use it.
 - `tier.TierAdmin` adds tiered storage.
-- `streamkeep.mirror_admin.Admin` adds mirror links. It needs mirroring, which is built on this package.
+- `streamkeep.admin_client.Admin` adds mirror links. It needs mirroring, which is built on this package.
 """

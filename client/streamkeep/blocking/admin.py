@@ -10,9 +10,9 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from streamkeep.admin_client import Admin as AsyncioAdmin
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
-from streamkeep.mirror_admin import Admin as AsyncioAdmin
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
