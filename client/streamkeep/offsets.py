@@ -15,6 +15,7 @@ from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_O
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
     EARLIEST,
+    EPOCH_END,
     LATEST,
     MAX_TIMESTAMP,
     READ_COMMITTED,
@@ -102,6 +103,30 @@ async def confirmed_ends(client: Client, partitions: Iterable[TopicPartition]) -
             raise answer
         ends[each] = answer.offset
     return ends
+
+
+async def epoch_end(client: Client, topic_partition: TopicPartition, epoch: int) -> int:
+    """Return the offset at which the records of later leader epochs begin, or else the end of the log.
+
+    Raises the partition's error if the lookup does not succeed within the client's request timeout.
+    """
+
+    async def ask(address: str, asked: list[Asked[None]], call_s: float) -> Sequence[ListedOffset]:
+        (item,) = asked
+        request = ListOffsetsRequest(isolation=READ_UNCOMMITTED)
+        request.partitions.add(
+            topic_id=item.topic_id,
+            partition=topic_partition.partition,
+            leader_epoch=item.leader_epoch,
+            position=EPOCH_END,
+            epoch=epoch,
+        )
+        return (await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)).offsets
+
+    answers = await ask_leaders(client, {topic_partition: None}, ask, timeout_s=client.request_timeout_s)
+    if isinstance(answer := answers[topic_partition], StreamkeepError):
+        raise answer
+    return answer.offset
 
 
 async def _check_leadership(

@@ -47,6 +47,9 @@ class Context:
     dead_letters: str = ""
     """The topic for rejected records. A sink never reads it, even if it matches the sink's
     `topic_pattern`."""
+    recoveries: int = 0
+    """During a PlannedSink's `store`: how many forced recoveries of the cluster came before the range's last
+    offset. A cluster that was restored from a copy uses offsets again, so make this a part of file names."""
     redact: Callable[[str], str] = str
     """A function that removes secrets from a text.
 

@@ -19,6 +19,7 @@ from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
 from streamkeep.connect.tasks.progress import Progress
+from streamkeep.connect.tasks.recoveries import recoveries_of, recovery_offsets
 from streamkeep.connect.tasks.runtime import Runtime
 from streamkeep.connect.tasks.sink_consumer import PartitionBuffer, SinkInput, SinkMetadata, metadata_of
 from streamkeep.connect.tasks.sink_writer import SinkWriter
@@ -28,6 +29,7 @@ from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import OffsetOutOfRangeError
+from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.topics import is_internal
 
 _logger = get_logger(__name__)
@@ -161,6 +163,7 @@ class SinkRun:
         offset, metadata = fallback
         if isinstance(self._writer.sink, TransactionalSink):
             buffer.start = await self._writer.sink.stored_offset(buffer.partition)
+            await self._refuse_reused(buffer, committed)
             buffer.end = buffer.start or offset
         else:
             if (
@@ -171,6 +174,27 @@ class SinkRun:
             buffer.start = buffer.end = offset
             buffer.plan = metadata if (metadata.until or 0) > offset else None
         await self._commit(buffer, buffer.end, buffer.plan or self._metadata)
+
+    async def _refuse_reused(self, buffer: PartitionBuffer, committed: CommittedOffset | None) -> None:
+        """Raise Refused if the stored offset has passed a forced recovery without the cluster's knowledge."""
+        known = 0
+        if committed is not None:
+            known = max(committed.offset, (metadata_of(committed) or self._metadata).until or 0)
+        client = self._runtime.client
+        topic = client.metadata.view.topics.get(buffer.key.topic)
+        if buffer.start <= known or topic is None or topic.mirror.state in MIRROR_STATES:
+            return  # A mirror gets the same records again.
+        if (branch := topic.branch_offset(buffer.key.partition)) is not None:
+            known = max(known, branch + 1)  # the records below it are from another cluster
+        for offset in await recovery_offsets(client, buffer.partition):
+            if known <= offset < buffer.start:
+                raise Refused(
+                    f"the sink has stored offset {buffer.start} for {buffer.key}, but the cluster was "
+                    f"restored, and has other records from offset {offset} on. To write them, lower the "
+                    f"stored offset to {offset}: for `sql`, that is next_offset in its offsets table. If the "
+                    f"sink has written them already, move the group {self._definition.group} to offset "
+                    f"{buffer.start} with `streamctl group reset`"
+                )
 
     async def _commit(self, buffer: PartitionBuffer, offset: int, metadata: SinkMetadata) -> None:
         await self._input.commit(buffer, offset, metadata)
@@ -200,6 +224,10 @@ class SinkRun:
         self._input.check_owned(buffer)
         plan = buffer.plan or SinkMetadata(self._runtime.job.id, span.end, self._layout)
         commit_plan = partial(self._commit, buffer, span.start, plan)
+        recoveries = recoveries_of(self._runtime.client, buffer.partition)
+        if isinstance(self._writer.sink, TransactionalSink) and recoveries > buffer.recoveries:
+            await commit_plan()  # Otherwise a crash before the next commit would look like a restore.
+            buffer.recoveries = recoveries
         if plan.layout == self._layout:
             await self._writer.write(span, buffer.take(span), commit_plan)
         else:

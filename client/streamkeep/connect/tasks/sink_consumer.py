@@ -31,6 +31,7 @@ class SinkMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
 
     If `until` is set, the sink has begun to write the records from the committed offset up to `until`, and
     must repeat exactly that range after a crash. `layout` is then the hash of the settings to repeat it with.
+    A TransactionalSink repeats nothing, and sets `until` only for its first write after a forced recovery.
     """
 
     id: str
@@ -56,6 +57,8 @@ class PartitionBuffer:
 
         That write must be repeated first, with exactly the same range of offsets.
         """
+        self.recoveries = 0
+        """How many forced recoveries the partition had been through at this buffer's latest write."""
         self.records: list[Record] = []
         self.since_s = 0.0
 

@@ -18,6 +18,7 @@ from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
 from streamkeep.connect.tasks.progress import Progress, error_text
+from streamkeep.connect.tasks.recoveries import recovery_offsets
 from streamkeep.connect.tasks.sink_consumer import offset_of
 
 _RETRY_WAIT_S = 0.1
@@ -62,6 +63,8 @@ class SinkWriter:
                 encoded = await self.sink.without_stored(
                     span._replace(end=min(span.end, copied_end)), encoded
                 )
+            context = self._progress.context
+            context.recoveries = bisect_left(await recovery_offsets(context.client, span.partition), span.end)
             await self.sink.store(span, encoded)
         self._progress.records += len(records)
         self._progress.bytes += size_of(records)

@@ -142,7 +142,7 @@ class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
         """Write the records of the offset range `span`, as one file in each folder that `encoded` assigns
         records to. Files are rendered one at a time, so only one is in memory."""
         for folder, records in encoded.folders.items():
-            path = path_of(span, folder, self.context.id, self._extension)
+            path = path_of(span, folder, self.context.id, self._extension, recoveries=self.context.recoveries)
             await self._destination.create(
                 path, await asyncio.to_thread(self._render, records, encoded.columns)
             )

@@ -17,6 +17,8 @@ from streamkeep.datatypes.values import as_text
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
 _NULL = "__HIVE_DEFAULT_PARTITION__"
+_MAX_RECOVERIES = 128
+"""More forced recoveries than a cluster has producer ids for."""
 _MAX_SEGMENT = 255
 _MAX_FOLDER = 500
 """The maximum total length of the folders that `partition_by` creates for one file. It leaves room for the
@@ -67,10 +69,13 @@ def folder_of(levels: list[Level], row: dict[str, Any], timestamp_ms: int | None
     return "".join(segments)
 
 
-def path_of(span: Range, folder: str, connector_id: str, extension: str) -> str:
-    """Return the path of the file for a range of offsets. A retry of the range gets the same path."""
+def path_of(span: Range, folder: str, connector_id: str, extension: str, *, recoveries: int = 0) -> str:
+    """Return the path of the file for a range of offsets. A retry of the range gets the same path.
+
+    `recoveries` counts the forced recoveries before its last offset, after which it may have other records.
+    """
     topic, number, _ = span.partition
-    tag = _tag(span.partition, folder, connector_id)
+    tag = _tag(span.partition, folder, connector_id, recoveries)
     return f"{topic}/{folder}{topic[:100]}-{number}-{span.start:012}-{span.end:012}-{tag}.{extension}"
 
 
@@ -88,16 +93,17 @@ def stored_files(
 ) -> dict[str, StoredFile]:
     """Return those of the named files in a folder that any sink has written from the partition."""
     topic, number, _ = partition
-    tag = _tag(partition, folder, connector_id)
+    tags = {_tag(partition, folder, connector_id, each) for each in range(_MAX_RECOVERIES)}
     pattern = re.compile(rf"{re.escape(topic[:100])}-{number}-(\d{{12,19}})-(\d{{12,19}})-(\w{{12}})\.(.+)")
     return {
-        each[0]: StoredFile(range(int(each[1]), int(each[2])), each[3] == tag, each[4])
+        each[0]: StoredFile(range(int(each[1]), int(each[2])), each[3] in tags, each[4])
         for each in filter(None, map(pattern.fullmatch, sorted(names)))
     }
 
 
-def _tag(partition: Partition, folder: str, connector_id: str) -> str:
-    """Return the hash that separates files of different connectors, of a recreated topic, and of folders
-    whose names differ only in letter case.
+def _tag(partition: Partition, folder: str, connector_id: str, recoveries: int) -> str:
+    """Return the hash that separates files of different connectors, of a recreated topic, of reused
+    offsets, and of folders whose names differ only in letter case.
     """
-    return hashlib.sha256(f"{connector_id}/{partition.topic_id}/{folder}".encode()).hexdigest()[:12]
+    text = f"{connector_id}/{partition.topic_id}/{folder}{recoveries or ''}"
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
