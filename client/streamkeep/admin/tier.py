@@ -116,7 +116,7 @@ class TierAdmin(ClusterAdmin):
         await self._check_recovery_level()
         status = await self.describe_tier(topics)
         if status.is_held:
-            raise InvalidRequestError(status.bucket_problems[0])
+            raise InvalidRequestError(status.bucket_problems[0], advice="Then run the repair.")
         found = {TopicPartition(each.topic, each.partition): () for each in status.partitions}
         return await repair(
             self._client,
