@@ -43,6 +43,8 @@ class InventoryLog(NamedTuple):
     partition: int
     leader_epoch: int
     tier: TierNote | None = None
+    may_be_tiered: bool = False
+    """Whether its first records are gone, and its directory cannot say whether they are in a bucket."""
 
 
 class Inventory(NamedTuple):
@@ -56,6 +58,8 @@ class Inventory(NamedTuple):
     logs: tuple[InventoryLog, ...]
     orphaned: int = 0
     """The number of orphaned logs, which are not among `logs`."""
+    may_lack_notes: bool = False
+    """Whether a tiered log may have no note, because an earlier release has kept or listed the directory."""
 
 
 def to_json(inventory: Inventory) -> dict[str, Any]:
@@ -77,6 +81,7 @@ def from_json(data: Mapping[str, Any]) -> Inventory:
             directory_id=_id(data["directory_id"]),
             logs=tuple(map(_log, data["logs"])),
             orphaned=_number(data.get("orphaned", 0), 0, _MAX_INT32),
+            may_lack_notes=data.get("may_lack_notes") is not False,
         )
     except KeyError as error:
         raise ValueError(f"the field {error} is missing") from None
@@ -91,6 +96,7 @@ def _log(data: Mapping[str, Any]) -> InventoryLog:
         partition=_number(data["partition"], 0, MAX_PARTITIONS_PER_TOPIC - 1),
         leader_epoch=_number(data["leader_epoch"], 0, _MAX_EPOCH),
         tier=None if data.get("tier") is None else tier_note(data["tier"]),
+        may_be_tiered=data.get("may_be_tiered") is True,
     )
 
 

@@ -1,5 +1,6 @@
 """The objects and backups that an earlier release wrote to its bucket are read and restored whole."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,9 +9,11 @@ from click.testing import CliRunner
 from streamctl.main import cli
 from streamkeep import Admin, Client, Consumer
 from streamkeep.backup import Archive, open_bucket, restore_backup
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from tests.compat.write_data import unpack
 from tests.compat.write_tier import BACKED_UP, COMMITTED_OFFSET, GROUP, LATER, TOPIC
 from tests.support.processes.cluster import Cluster
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -55,9 +58,36 @@ async def test_a_released_cluster_that_is_recovered_waits_until_it_is_told_where
     said = CliRunner().invoke(cli, [*recover, str(tmp_path / "coordinator-1")])
     assert said.exit_code == 0 and "raises the feature level" in said.stderr, said.stderr
     async with cluster, Admin(cluster.bootstrap) as admin:
+        assert (await admin.describe_cluster()).feature_level == BUCKET_RECOVERY_FEATURE_LEVEL
         assert (await admin.describe_tier()).is_held
         await admin.enable_tier(bucket, moved=True)
         assert await values(cluster.bootstrap) == BACKED_UP + LATER
+
+
+@pytest.mark.parametrize("was_tiered", [True, False])
+async def test_a_rebuild_from_released_logs_counts_no_record_as_deleted_until_it_is_told(
+    bucket, tmp_path, was_tiered
+):
+    shutil.rmtree(data_dir := tmp_path / "coordinator-1")
+    where = "--data-dir", str(data_dir), "--address", "127.0.0.1:1"
+    said = CliRunner().invoke(cli, ["coordinator", "rebuild", *where, "--yes", str(tmp_path / "broker-1")])
+    assert said.exit_code == 0 and "--set tier=off" in " ".join(said.stderr.split()), said.stderr
+    async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
+
+        async def waits():
+            assert [each.state for each in (await admin.describe_tier()).partitions] == ["waiting"]
+
+        async def has(wanted):
+            assert await values(cluster.bootstrap) == wanted
+
+        await eventually(waits)
+        assert (await admin.list_offsets({(TOPIC, 0): "earliest"}))[TOPIC, 0].offset == 0
+        if was_tiered:
+            await admin.enable_tier(bucket)
+            await has(BACKED_UP + LATER)
+        else:
+            await admin.alter_topic_settings(TOPIC, set={"tier": "off"})
+            await eventually(lambda: has(LATER))
 
 
 async def test_a_released_backup_is_restored_into_a_new_cluster(bucket, tmp_path):

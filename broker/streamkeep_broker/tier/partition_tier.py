@@ -39,6 +39,8 @@ RECHECK_S = 15.0
 """How often an object that a reader could not read is tried again, to see whether it was put back."""
 MAX_DAMAGES = 16
 
+_UNLESS_UNTIERED = " or, if the topic was never tiered, set tier=off"
+
 
 class Replica(Protocol):
     """The parts of a `Partition` that tiered storage uses."""
@@ -157,8 +159,9 @@ class PartitionTier:
         if self.is_held:
             return HELD
         if not self._has_bucket:
-            url = "URL" if self.note is None else self.note.url
-            return f"the recovered metadata lacks its bucket: adopt that with `streamctl tier enable {url}`"
+            url, otherwise = ("URL", _UNLESS_UNTIERED) if self.note is None else (self.note.url, "")
+            adopt = f"adopt that with `streamctl tier enable {url}`"
+            return f"the recovered metadata lacks its bucket: {adopt}{otherwise}"
         problem = "" if self._leading is None else self._leading.problem
         return f"its leader has yet to compare its log with the bucket{problem and ': '}{problem}"
 

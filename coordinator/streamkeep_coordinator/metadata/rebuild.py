@@ -44,6 +44,9 @@ class FoundTopic:
     leader_epoch: int = 0
     tier: TierNote | None = None
     """The latest note of any of its logs, if it was tiered."""
+    may_be_tiered: bool = False
+    """Whether records that its logs lack may be in a bucket, although none has a note. It then gets
+    `tier=on`, so that they do not count as deleted."""
 
     @property
     def is_internal(self) -> bool:
@@ -131,7 +134,7 @@ class Rebuilt:
             yield from _topic_records(topic, max(topic.leader_epoch, raised_before) + LOST_EPOCHS)
 
 
-def rebuild(inventories: Sequence[Inventory]) -> Rebuilt:
+def rebuild(inventories: Sequence[Inventory], *, ignores_bucket: bool = False) -> Rebuilt:
     """Raises ClusterMismatchError or InvalidRequestError if the directories do not make up one cluster."""
     _check(inventories)
     directories: defaultdict[int, list[bytes]] = defaultdict(list)
@@ -139,13 +142,17 @@ def rebuild(inventories: Sequence[Inventory]) -> Rebuilt:
         directories[inventory.broker_id].append(inventory.directory_id)
     topics = _find_topics(inventories)
     renamed = _name_uniquely(topics)
+    store = _store(_latest(*(each.tier for each in topics)))
+    for topic in topics:
+        if topic.tier is not None or topic.is_internal or (store is None and ignores_bucket):
+            topic.may_be_tiered = False
     return Rebuilt(
         cluster_id=inventories[0].cluster_id,
         cluster_epoch=max(1, *(each.cluster_epoch for each in inventories)) + 1,
         directories=dict(directories),
         topics=sorted(topics, key=lambda topic: topic.name),
         renamed=renamed,
-        store=_store(_latest(*(each.tier for each in topics))),
+        store=store,
     )
 
 
@@ -205,6 +212,7 @@ def _find_topics(inventories: Sequence[Inventory]) -> list[FoundTopic]:
         topic = topics.setdefault(log.topic_id, FoundTopic(log.topic_id, log.topic))
         topic.replicas.setdefault(log.partition, {})[inventory.broker_id] = inventory.directory_id
         topic.leader_epoch, topic.tier = log.leader_epoch, _latest(topic.tier, log.tier)
+        topic.may_be_tiered |= log.may_be_tiered
     return list(topics.values())
 
 
@@ -229,7 +237,7 @@ def _name_uniquely(topics: list[FoundTopic]) -> dict[str, str]:
 def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
     topic_id = topic.topic_id
     yield MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=topic.name, internal=topic.is_internal))
-    tier = {"tier": "on"} if topic.tier is not None and topic.tier.is_on else {}
+    tier = {"tier": "on"} if topic.may_be_tiered or (topic.tier is not None and topic.tier.is_on) else {}
     for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING | tier).items():
         yield MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value))
     widest = max(topic.replicas.values(), key=len)

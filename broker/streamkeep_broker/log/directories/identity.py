@@ -59,6 +59,8 @@ class Identity:
     cluster_id: str
     cluster_epoch: int = 0
     has_journal: bool = False
+    has_tier_notes: bool = False
+    """Whether a version that records the bucket beside each tiered log has joined the cluster with it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,9 +109,10 @@ def bind_to_cluster(
         raise ClusterMismatchError(
             f"The log directory {path} belongs to cluster {identity.cluster_id}, not to {cluster_id}"
         )
-    if identity.cluster_id == cluster_id and identity.cluster_epoch >= cluster_epoch:
+    cluster_epoch = max(cluster_epoch, identity.cluster_epoch)
+    bound = replace(identity, cluster_id=cluster_id, cluster_epoch=cluster_epoch, has_tier_notes=True)
+    if bound == identity:
         return identity
-    bound = replace(identity, cluster_id=cluster_id, cluster_epoch=cluster_epoch)
     try:
         _write(disk, path, bound)
     except OSError as error:
@@ -228,6 +231,7 @@ def _parse(lines: list[str]) -> Identity:
             cluster_id=fields["cluster_id"],
             cluster_epoch=int(fields.get("cluster_epoch", "0")),
             has_journal=title == _JOURNAL_TITLE,
+            has_tier_notes=fields.get("tier_notes") == "1",
         )
     except KeyError as error:
         raise BrokenSealError(
@@ -243,6 +247,7 @@ def _write(disk: Disk, path: Path, identity: Identity) -> None:
         f"cluster_id {identity.cluster_id}",
         "boot_id ",  # earlier releases require the field, and assume a reboot if it is empty
         f"cluster_epoch {identity.cluster_epoch}",
+        f"tier_notes {identity.has_tier_notes:d}",
     ]
     disk.write_file(path / IDENTITY_NAME, seal(lines))
 

@@ -204,6 +204,7 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
 
 def _findings(planned: ForcedRecovery) -> list[Finding]:
     from streamctl.commands.server import recovery_findings as kinds
+    from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
     from streamkeep_common.tier.recovery import bucket_findings
 
     others = (each for each in planned.former if each.coordinator_id != planned.coordinator_id)
@@ -212,6 +213,6 @@ def _findings(planned: ForcedRecovery) -> list[Finding]:
         kinds.PARTITIONS_DROPPED(),
         kinds.OFFSETS_REUSED(),
         *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
-        *([kinds.LEVEL_RAISED()] if planned.raises_feature_level else []),
+        *([kinds.LEVEL_RAISED(level=BUCKET_RECOVERY_FEATURE_LEVEL)] if planned.raises_feature_level else []),
         *bucket_findings(planned.store),
     ]

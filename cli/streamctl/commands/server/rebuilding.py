@@ -92,10 +92,10 @@ def rebuild(
     json`. Name every directory of every broker: the logs in any other are set aside when its broker starts.
     The command refuses if it can tell that logs are missing, but it cannot always tell.
 
-    Records, group offsets, queues and transactions are kept. Topic settings, users, ACLs, quotas and mirror
-    states are lost. Rebuilt topics keep all their records until you set their retention. If a coordinator's
-    directory survives, even an old one, `coordinator recover` keeps the settings that it knows. Tiered topics
-    wait until you adopt or ignore the bucket, which their logs name.
+    Records, group offsets, queues and transactions are kept. Topic settings, the cluster's defaults, users,
+    ACLs, quotas and mirror states are lost. Rebuilt topics keep all their records until you set their
+    retention. If a coordinator's directory survives, even an old one, `coordinator recover` keeps the
+    settings that it knows. Tiered topics wait until you adopt or ignore the bucket, which their logs name.
 
     \b
     streamctl coordinator rebuild --data-dir /var/lib/coordinator --address c1:7101 broker-*.json
@@ -108,11 +108,11 @@ def rebuild(
 
     _check_address(address)
     inventories = [each for source in sources for each in _of_source(source)]
-    rebuilt = rebuilding.rebuild(inventories)
+    rebuilt = rebuilding.rebuild(inventories, ignores_bucket=bucket == "ignore")
     if (store := rebuilt.store) is not None:
         token = new_token(random.SystemRandom())
         choose(store, bucket_choice(bucket, store.choice), cluster_id=rebuilt.cluster_id, token=token)
-    _show(invocation, rebuilt, orphaned=sum(each.orphaned for each in inventories))
+    _show(invocation, rebuilt, _findings(rebuilt, inventories))
     _check_complete(rebuilt, allow_incomplete=allow_incomplete)
     if dry_run:
         note("Nothing was changed.")
@@ -158,7 +158,7 @@ def _of_source(path: Path) -> list[Inventory]:
         raise CommandError(f"{path} is not from `streamctl broker inventory -o json`: {error}") from None
 
 
-def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
+def _show(invocation: Invocation, rebuilt: Rebuilt, details: list[Finding]) -> None:
     topics = [
         {
             "name": topic.name,
@@ -169,7 +169,7 @@ def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
         }
         for topic in rebuilt.topics
     ]
-    brokers, details = sorted(rebuilt.directories), _findings(rebuilt, orphaned)
+    brokers = sorted(rebuilt.directories)
     data = {"cluster_id": rebuilt.cluster_id, "cluster_epoch": rebuilt.cluster_epoch, "brokers": brokers}
     rows = [(each.name, each.partitions, each.replication_factors) for each in rebuilt.topics]
     emit(
@@ -186,15 +186,19 @@ def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
     note_findings(details)
 
 
-def _findings(rebuilt: Rebuilt, orphaned: int) -> list[Finding]:
+def _findings(rebuilt: Rebuilt, inventories: list[Inventory]) -> list[Finding]:
     from streamctl.commands.server import recovery_findings as kinds
     from streamkeep_common.tier.recovery import bucket_findings
 
+    orphaned = sum(each.orphaned for each in inventories)
+    is_older = any(each.may_lack_notes for each in inventories)
     return [
         kinds.SIZES_UNKNOWN(),
         *(kinds.TOPIC_RENAMED(topic=name, why=why) for name, why in rebuilt.renamed.items()),
         *([kinds.ORPHANS_LEFT_OUT(logs=counted(orphaned, "orphaned log"))] if orphaned else []),
-        *([kinds.BUCKET_UNKNOWN()] if rebuilt.store is None else bucket_findings(rebuilt.store)),
+        *([kinds.LEVEL_HIGHEST()] if is_older else []),
+        *([kinds.BUCKET_UNKNOWN()] if is_older and rebuilt.store is None else bucket_findings(rebuilt.store)),
+        *(kinds.MAY_BE_TIERED(topic=each.name) for each in rebuilt.topics if each.may_be_tiered),
     ]
 
 
@@ -230,6 +234,7 @@ def _write(rebuilt: Rebuilt, path: Path, coordinator_id: int, address: str) -> N
     )
     note(
         f"Coordinator {coordinator_id} is the only one of cluster {rebuilt.cluster_id} in epoch "
-        f"{rebuilt.cluster_epoch}. Start it and the brokers, then set each topic's retention and cleanup "
-        "policy, and create the users and ACLs again."
+        f"{rebuilt.cluster_epoch}. Start it and the brokers. Then set the lost defaults again with "
+        "`streamctl cluster defaults`, and only then each topic's retention and cleanup policy. Create the "
+        "users and ACLs again."
     )

@@ -23,8 +23,8 @@ OFFSETS_REUSED: Final = Kind(
     "offsets-reused",
     Severity.WARNING,
     "If the brokers' directories are from an earlier copy too, new records get the offsets of the lost ones. "
-    "A program that stores its offsets outside the cluster, such as a SQL sink, then skips them: set it back "
-    "before producers start.",
+    "A SQL sink then stops and says how to go on, but a program of your own that stores its offsets outside "
+    "the cluster skips them: set it back before producers start.",
 )
 ENTRIES_COMMITTED: Final = Kind(
     "entries-committed",
@@ -34,8 +34,15 @@ ENTRIES_COMMITTED: Final = Kind(
 LEVEL_RAISED: Final = Kind(
     "feature-level-raised",
     Severity.WARNING,
-    "The recovery raises the feature level, because older brokers would go on using the bucket. Upgrade "
-    "every server before it starts, or pass --bucket adopt to keep the level.",
+    "The recovery raises the feature level to {level} for good, because older brokers would go on using the "
+    "bucket. Servers of release 0.2.0 cannot join the cluster afterwards: upgrade every one before it "
+    "starts, or pass --bucket adopt to keep the level.",
+)
+LEVEL_HIGHEST: Final = Kind(
+    "feature-level-highest",
+    Severity.WARNING,
+    "The rebuilt cluster is at this release's highest feature level. Brokers of release 0.2.0 cannot join "
+    "it: upgrade every one before it starts.",
 )
 SIZES_UNKNOWN: Final = Kind(
     "sizes-unknown",
@@ -56,7 +63,15 @@ ORPHANS_LEFT_OUT: Final = Kind(
 BUCKET_UNKNOWN: Final = Kind(
     "bucket-unknown",
     Severity.NOTICE,
-    "No log names a bucket. If the cluster had one under release 0.2.0, whose logs do not, run "
-    "`streamctl tier enable URL` and set tier=on before any client starts: until then, records that are only "
-    "in the bucket count as deleted.",
+    "No log names a bucket, but those of release 0.2.0 never do. If the cluster had one, run `streamctl tier "
+    "enable` with its old URL, and set tier=on again. Use this release's `streamctl broker inventory`: with "
+    "an earlier one's files, records that are only in the bucket count as deleted until then.",
+)
+MAY_BE_TIERED: Final = Kind(
+    "may-be-tiered",
+    Severity.WARNING,
+    "The first records of {topic} were either deleted or moved to a bucket; logs of release 0.2.0 do not say "
+    "which. It gets tier=on, and its writers and the readers of those records wait until the cluster has its "
+    "old bucket again. If it was not tiered, run `streamctl topic alter {topic} --set tier=off` first; if no "
+    "topic was, rebuild with --bucket ignore.",
 )

@@ -32,6 +32,12 @@ def test_a_rebuilt_topic_keeps_everything_and_waits_for_its_replicas_in_a_later_
     assert (partition.leader, partition.last_members) == (0, (1, 2)) and partition.leader_epoch > 70_000
 
 
+def test_a_log_that_may_continue_in_a_bucket_gets_tier_on_unless_the_bucket_is_ignored():
+    found = [directory(1, log("t")._replace(may_be_tiered=True)), directory(2, log("t"))]
+    assert image_of(*found).topic("t").settings["tier"] == "on"
+    assert not rebuild(found, ignores_bucket=True).topics[0].may_be_tiered
+
+
 def test_a_partition_without_any_replica_is_reported():
     found = [directory(1, log("t", 0), log("t", 2))]
     assert rebuild(found).topics[0].missing == [1]
