@@ -4,10 +4,11 @@ from unittest.mock import patch
 
 import pytest
 
-from streamkeep import QueueConsumer
+from streamkeep import QueueConsumer, errors
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP
 from streamkeep.mirror.operations.switchover import switchover
+from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.replication.leading.leadership import Leadership
 from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
@@ -91,7 +92,7 @@ def test_the_gap_survives_a_leader_that_dies_before_it_is_replicated(is_followed
 
 @in_two_regions
 async def test_a_queue_counts_the_jobs_of_a_partition_that_an_earlier_release_added_without_a_gap(regions):
-    with patch.object(Leadership, "_skip_to"):
+    with patch.object(Leadership, "_skip_to", lambda self, _: setattr(self, "_lacks_gap", False)):
         await grown_while_the_link_was_down(regions)
         assert await new_offset(regions.west) == 0
     async with QueueConsumer(regions.west.client, "t", queue="q"):
@@ -101,3 +102,19 @@ async def test_a_queue_counts_the_jobs_of_a_partition_that_an_earlier_release_ad
         await regions.west.write("t", [b"job"] * 3, partition=2)
         await regions.sleep(2)
         assert (await regions.west.admin.describe_queue("q")).backlog == before + 3
+
+
+@pytest.mark.parametrize("refusal", [errors.DiskFullError, errors.DiskStalledError])
+def test_no_record_precedes_a_gap_that_the_disk_has_refused(refusal):
+    @in_two_regions
+    async def story(regions):
+        config, link = await mirrored(regions)
+        await regions.stop_link(link)
+        await regions.operate(fail_over, config)
+        with patch.object(LogManager, "append_frames", side_effect=refusal("not now")) as refused:
+            await regions.west.admin.add_partitions("t", 3)
+            while not refused.called:
+                await regions.sleep(0.1)
+        assert await new_offset(regions.west) == DEFAULT_SKIP + 2
+
+    story()
