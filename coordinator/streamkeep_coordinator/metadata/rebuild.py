@@ -16,7 +16,12 @@ from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, MAX_FEATURE_LEVEL, MI
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.inventory import Inventory, TierNote
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
-from streamkeep_common.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, TRANSACTIONS_PARTITIONS
+from streamkeep_common.topics import (
+    KEEP_EVERYTHING,
+    OFFSETS_PARTITIONS,
+    OFFSETS_TOPIC,
+    TRANSACTIONS_PARTITIONS,
+)
 from streamkeep_coordinator.metadata.internal_topics import INTERNAL_REPLICAS, INTERNAL_SETTINGS
 from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_REBUILT,
@@ -29,7 +34,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TopicRecord,
 )
 
-KEEP_EVERYTHING = {"retention_ms": "-1", "retention_bytes": "-1"}
 MAX_CLUSTER_EPOCH = 60
 """The highest cluster epoch that is certain to have producer ids left."""
 
