@@ -10,7 +10,7 @@ from dataclasses import fields
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.queues import is_empty
 from streamkeep.client import Client, client_for
 from streamkeep.consumer.decoding import BatchDecoder
@@ -217,7 +217,7 @@ class QueueConsumer(Generic[K, V]):
 
     async def _is_empty(self) -> bool:
         try:
-            async with Admin(self._client) as admin:
+            async with ClusterAdmin(self._client) as admin:
                 count = len((await admin.describe_topic(self._topic)).partitions)
             partitions = [TopicPartition(self._topic, number) for number in range(count)]
             return await is_empty(self._client, self._member.queue, partitions)

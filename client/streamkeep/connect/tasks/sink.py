@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
 from functools import partial
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
 from streamkeep.connect.errors import Refused
@@ -93,7 +93,7 @@ class SinkRun:
                     raise Refused(f"there is no topic '{topic}'")
                 _logger.warning("%s: waiting for the topic '%s'", self._definition.name, topic)
         if self._runtime.job.once:
-            listed = (each.name for each in await Admin(client).list_topics())
+            listed = (each.name for each in await ClusterAdmin(client).list_topics())
             for topic in {*self._definition.topics, *filter(self._reads, listed)}:
                 self._ends |= await self._consumer.end_offsets(await self._consumer.partitions_for(topic))
         await self._input.join(self._definition)

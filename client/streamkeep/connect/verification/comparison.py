@@ -12,7 +12,7 @@ from contextlib import aclosing, closing
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.connect.control.log import ControlLog
 from streamkeep.connect.control.operations import live_workers, task_views
@@ -94,7 +94,9 @@ class Comparison:
         definition = self._runtime.definition
         topics = set(definition.topics)
         if definition.topic_pattern:
-            listed = await Admin(self._client).list_topics(pattern=definition.topic_pattern, internal=False)
+            listed = await ClusterAdmin(self._client).list_topics(
+                pattern=definition.topic_pattern, internal=False
+            )
             topics |= {each.name for each in listed} - {definition.dead_letters}
         return sorted(topics)
 

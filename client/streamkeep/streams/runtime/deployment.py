@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.compacted import load
 from streamkeep.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
@@ -45,7 +45,7 @@ _DEAD_MEMBER_S = 0.5
 _logger = get_logger(__name__)
 
 
-async def _retentions_ms(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
+async def _retentions_ms(admin: ClusterAdmin, topics: Iterable[str]) -> dict[str, int]:
     """Return `retention_ms` for each of the topics that deletes records by age."""
     found = {}
     for topic in topics:
@@ -56,7 +56,7 @@ async def _retentions_ms(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
     return found
 
 
-async def _output_topic_settings(admin: Admin, layout: Layout) -> dict[str, str]:
+async def _output_topic_settings(admin: ClusterAdmin, layout: Layout) -> dict[str, str]:
     """Return the retention setting for a new output topic, chosen so that no result expires before its input.
 
     This is the longest retention of the topics read as streams or, if there are none, of those read as
@@ -79,7 +79,7 @@ class RetentionWarnings:
     def __init__(self) -> None:
         self._limits_ms: dict[str, int] = {}
 
-    async def load(self, admin: Admin, topics: Iterable[str]) -> None:
+    async def load(self, admin: ClusterAdmin, topics: Iterable[str]) -> None:
         self._limits_ms |= await _retentions_ms(admin, topics)
 
     def check(self, write: Write, now_ms: int) -> None:
@@ -97,7 +97,7 @@ class ChosenTopics:
     """Creates the output topics that a function chooses, when their first records are written."""
 
     def __init__(
-        self, admin: Admin, layout: Layout, named: Iterable[str], retention: RetentionWarnings
+        self, admin: ClusterAdmin, layout: Layout, named: Iterable[str], retention: RetentionWarnings
     ) -> None:
         self.named = frozenset(named)
         """The application's other topics, which it creates only when it starts."""
@@ -158,7 +158,7 @@ class Deployment:
 async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool) -> Deployment:
     """Check the program against the cluster and its earlier runs, create missing topics, and record the
     topology. Any TopologyError is raised before anything has changed."""
-    admin, registry = Admin(client), Registry(client, graph.app)
+    admin, registry = ClusterAdmin(client), Registry(client, graph.app)
     stored = await registry.about()
     others = {registry.topic: _COMPACTED, offset_copies.offsets_topic(graph.app): offset_copies.SETTINGS} | (
         {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
@@ -198,7 +198,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     return deployment
 
 
-async def _check_never_ran(admin: Admin, registry: Registry, graph: Graph) -> None:
+async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph) -> None:
     """Raise StateError if a stateful application has offsets although the cluster has no record of it."""
     if not any(step.role in STATEFUL for step in graph.steps):
         return
@@ -223,7 +223,7 @@ async def _added_changelogs(client: Client, graph: Graph, stored: About) -> dict
     return added
 
 
-async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]) -> int:
+async def _letter_bytes(admin: ClusterAdmin, options: Options, existing: Container[str]) -> int:
     """Return the size limit of the dead-letter topic."""
     topic = options.dead_letter_topic
     if topic is None or topic not in existing:
@@ -233,7 +233,7 @@ async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]
 
 
 async def _create_missing(
-    admin: Admin, layout: Layout, wanted: Mapping[str, dict[str, str]], existing: Container[str]
+    admin: ClusterAdmin, layout: Layout, wanted: Mapping[str, dict[str, str]], existing: Container[str]
 ) -> None:
     missing = [
         NewTopic(name=name, partitions=layout.topic_partitions.get(name, 1), settings=settings)
@@ -243,7 +243,7 @@ async def _create_missing(
     await _create(admin, missing)
 
 
-async def _create(admin: Admin, topics: list[NewTopic]) -> None:
+async def _create(admin: ClusterAdmin, topics: list[NewTopic]) -> None:
     for topic in topics:
         topic.prefers_tier = True
     for error in (await admin.create_topics(topics)).outcomes.failed.values():
@@ -251,7 +251,9 @@ async def _create(admin: Admin, topics: list[NewTopic]) -> None:
             raise error
 
 
-async def _check_none_hidden(admin: Admin, app: str, topics: Iterable[str], existing: Container[str]) -> None:
+async def _check_none_hidden(
+    admin: ClusterAdmin, app: str, topics: Iterable[str], existing: Container[str]
+) -> None:
     """Raise TopologyError if a needed topic is not in `existing` but may merely be hidden by an ACL.
     Otherwise the user would wrongly be told to create the topic or to reset the application.
     """
@@ -274,7 +276,7 @@ def _check_state_exists(app: str, stored: About, existing: Mapping[str, int]) ->
             )
 
 
-async def _partition_counts(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
+async def _partition_counts(admin: ClusterAdmin, topics: Iterable[str]) -> dict[str, int]:
     counts = {}
     for topic in await admin.describe_topics(dict.fromkeys(topics)):
         with suppress(UnknownTopicError):
@@ -283,7 +285,7 @@ async def _partition_counts(admin: Admin, topics: Iterable[str]) -> dict[str, in
     return counts
 
 
-async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, str]]:
+async def _written_topics(admin: ClusterAdmin, layout: Layout) -> dict[str, dict[str, str]]:
     """Return the settings with which to create each changelog, repartition and output topic."""
     results = await _output_topic_settings(admin, layout)
     topics = {}

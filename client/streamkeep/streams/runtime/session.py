@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from typing import NamedTuple
 
-from streamkeep.admin.admin import Admin
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
@@ -238,7 +238,7 @@ class Session:
 
     async def probe_ends(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the high watermarks of the partitions whose leaders respond promptly."""
-        admin = Admin(self.client, request_timeout_ms=_PROBE_TIMEOUT_MS)
+        admin = ClusterAdmin(self.client, request_timeout_ms=_PROBE_TIMEOUT_MS)
         listed = await admin.list_offsets(dict.fromkeys(partitions, "latest"))
         return {each: answer.offset for each, answer in listed.succeeded.items()}
 
@@ -246,7 +246,7 @@ class Session:
         """Delete the processed records from repartition topics. A failed deletion is retried by the next
         call."""
         consumed, self._consumed = self._consumed, {}
-        admin = Admin(self.client, request_timeout_ms=_CLOSE_TIMEOUT_MS)
+        admin = ClusterAdmin(self.client, request_timeout_ms=_CLOSE_TIMEOUT_MS)
         for each, error in (await admin.delete_records(consumed)).failed.items():
             _logger.info("the processed records of %s were not deleted: %s", each, error)
             self._consumed.setdefault(each, consumed[each])
