@@ -42,19 +42,23 @@ async def newest(tier: PartitionTier, store: Store, cuts: Sequence[MirrorCut]) -
 
 
 async def bridge(tier: PartitionTier, store: Store) -> TierRecord | None:
-    """Return a pointer to what the log itself has released since the known one, for a cluster that ignores
+    """Return a pointer to what the replicas have released since the known one, for a cluster that ignores
     the rest of the bucket. Raises BucketError.
     """
-    log, best = tier.log, None
+    log, needed, best = tier.log, tier.on_all_disks_from, None
     async with aclosing(_later_manifests(tier, store, newest_first=False)) as manifests:
         async for folder, manifest in manifests:
             if manifest.end_offset < log.log_start_offset or manifest.is_backup_only:
                 continue
             if manifest.end_offset > log.log_end_offset:
                 start_offset = min(manifest.start_offset, log.log_start_offset)
-                own = TierRecord(start_offset=start_offset, end_offset=log.log_start_offset)
-                return best or _pointer(folder, covered_by(manifest, own))
-            if best is None or manifest.end_offset > best.end_offset:  # other replicas may start later
+                own = TierRecord(start_offset=start_offset, end_offset=needed)
+                return (
+                    best
+                    if best and best.end_offset >= needed
+                    else _pointer(folder, covered_by(manifest, own))
+                )
+            if best is None or manifest.end_offset > best.end_offset:  # an absent replica may start later
                 best = _pointer(folder, manifest)
     return best
 

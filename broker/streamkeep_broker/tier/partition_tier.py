@@ -42,6 +42,16 @@ MAX_DAMAGES = 16
 _UNLESS_UNTIERED = " or, if the topic was never tiered, set tier=off"
 
 
+class Leadership(Protocol):
+    """What a leader knows of its followers' logs."""
+
+    @property
+    def latest_follower_start(self) -> int: ...
+
+    @property
+    def expects_followers(self) -> bool: ...
+
+
 class Replica(Protocol):
     """The parts of a `Partition` that tiered storage uses."""
 
@@ -51,6 +61,9 @@ class Replica(Protocol):
 
     @property
     def leads(self) -> bool: ...
+
+    @property
+    def leadership(self) -> Leadership | None: ...
 
     def start_moved(self) -> None:
         """Tell the followers and readers that the partition's start has moved."""
@@ -181,6 +194,21 @@ class PartitionTier:
     def serves(self) -> bool:
         """Whether the pointer decides where the partition starts. For a compacted topic it never does."""
         return not self.log.settings.compacts and (self.has_pointer or not self.is_settled)
+
+    @property
+    def on_all_disks_from(self) -> int:
+        """The offset from which every replica has the log, as far as a leader knows.
+
+        Replicas roll at different offsets, and a forced recovery may have set the released offset back.
+        """
+        leadership = self.replica.leadership
+        followers_start = 0 if leadership is None else leadership.latest_follower_start
+        return max(self.log.log_start_offset, self.pointer.released_offset, followers_start)
+
+    def would_leave_gap(self, local_start: int) -> bool:
+        """Return whether a replica that starts there lacks records of this log that are not uploaded."""
+        covered = max(self.pointer.end_offset, self.log.log_start_offset)
+        return self.serves and self.is_settled and local_start > covered
 
     def leading(self) -> Leading | None:
         """Return the leader's state, or None if the replica does not lead."""

@@ -96,7 +96,7 @@ def worth_keeping(tier: PartitionTier, intact: TierManifest) -> list[TierEntry]:
     local_start, pointer = tier.log.log_start_offset, tier.pointer
     on_disk = salvage.gaps(intact.objects, range(max(local_start, pointer.start_offset), pointer.end_offset))
     kept = [each for each in intact.objects if not on_disk or each.end_offset <= on_disk[0].start]
-    released = max(local_start, pointer.released_offset)
+    released = tier.on_all_disks_from
     return kept if tier.serves and kept and max(kept[0].base_offset, pointer.start_offset) < released else []
 
 

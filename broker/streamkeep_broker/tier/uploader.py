@@ -79,9 +79,15 @@ class Uploader:
             leading.due_since_s = None
         elif leading.due_since_s is None:
             leading.due_since_s = now_s
-        if has_work and now_s >= leading.retry_at_s and tier not in self._busy:
+        if has_work and now_s >= leading.retry_at_s and tier not in self._busy and self._knows_starts(tier):
             self._due[tier] = leading
             self._has_due.set()
+
+    def _knows_starts(self, tier: PartitionTier) -> bool:
+        """Return False while a partition that leaves its folder waits to hear where its followers start."""
+        is_leaving = tier.is_moving or (not tier.is_settled and self._choice() == BUCKET_IGNORED)
+        leadership = tier.replica.leadership
+        return not (is_leaving and tier.serves and leadership is not None and leadership.expects_followers)
 
     def _roll_if_due(self, tier: PartitionTier, leading: Leading, now_s: float) -> bool:
         log, active = tier.log, tier.log.segments[-1]
@@ -93,7 +99,9 @@ class Uploader:
         if leading.waiting is None or leading.waiting[0] != active.base_offset:
             leading.waiting = active.base_offset, now_s
         is_old = (now_s - leading.waiting[1]) * 1000 >= log.settings.tier_upload_ms
-        is_asked = leading.upload_target > max(active.base_offset, tier.pointer.end_offset)
+        is_asked = max(leading.upload_target, tier.on_all_disks_from) > max(
+            active.base_offset, tier.pointer.end_offset
+        )
         if not is_asked and not (is_old and not _has_sealed(tier)):  # an outage must not make tiny segments
             return False
         log.begin_segment()
@@ -202,7 +210,7 @@ class Uploader:
             found = await adoption.newest(
                 tier, self.store, [it for it in cuts if it.partition == log.partition]
             )
-        elif choice == BUCKET_IGNORED and has_gap:
+        elif choice == BUCKET_IGNORED and tier.serves and tier.on_all_disks_from > pointer.end_offset:
             found = await adoption.bridge(tier, self.store)
         had_objects = tier.note is not None and tier.note.manifest_folder is not None
         if found is not None:
@@ -221,11 +229,9 @@ class Uploader:
     async def _mend(self, tier: PartitionTier, leading: Leading) -> None:
         """Give the partition a pointer that names only intact objects, and only in the cluster's folder."""
         asked, pointer = leading.repair if leading.is_repairing else None, tier.pointer
-        is_whole_on_disk = (
-            not tier.serves or max(tier.log.log_start_offset, pointer.released_offset) <= pointer.start_offset
-        )
+        is_whole_on_disk = not tier.serves or tier.on_all_disks_from <= pointer.start_offset
         if tier.is_moving and (is_whole_on_disk or self._choice() == BUCKET_LOST):
-            await self._forget(tier, leading)
+            await self._start_over(tier, leading)
             return
         if asked is not None and not await self._mend_marker(tier, asked):
             return
@@ -242,7 +248,7 @@ class Uploader:
             await self._commit(tier, leading, covered, plan, ())
             tier.repaired(leading)
         else:
-            await self._forget(tier, leading)
+            await self._start_over(tier, leading)
         if found.gone:
             _logger.error("%s has given up %s", tier.log.name, _offsets_text(found.gone))
         if asked is not None:
@@ -269,6 +275,21 @@ class Uploader:
         if log.segments[-1].base_offset < offsets.stop and log.begin_segment():
             self.logs.request_flush(log)
         raise UnavailableError(_obstacle(tier) or f"a segment of {log.name} has yet to be flushed")
+
+    async def _start_over(self, tier: PartitionTier, leading: Leading) -> None:
+        """Replace all of the pointer's objects with the leader's log.
+
+        If a follower lacks the start of that log, the pointer is never empty in between. Otherwise electing
+        that follower would delete those records.
+        """
+        pointer, needed = tier.pointer, tier.on_all_disks_from
+        start_offset = max(tier.log.log_start_offset, pointer.start_offset)
+        if not tier.serves or needed <= start_offset:
+            await self._forget(tier, leading)
+            return
+        plan = self._plan_again(tier, range(start_offset, max(needed, pointer.end_offset)))
+        await self._commit(tier, leading, TierManifest(), plan._replace(starts_over=True), ())
+        tier.repaired(leading)
 
     async def _forget(self, tier: PartitionTier, leading: Leading) -> None:
         """Empty the pointer, so that the log is uploaded again from its start."""

@@ -15,7 +15,7 @@ from streamkeep_common import methods
 from streamkeep_common.seams.bucket import BucketDeniedError
 from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
 from tests.sim.bucket import SimBucket
-from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, SAME, WHOLE
+from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, NO_WAIT, SAME, WHOLE
 from tests.sim.tiers.scenes import FIRST, T, elect, leader_address, offloaded
 from tests.sim.tiers.world import COMPACTED, DELAY_S
 from tests.sim.violation import require
@@ -121,6 +121,98 @@ async def newer_disks_keep_what_they_released_when_the_bucket_is_ignored(world):
     await world.recover(copy)
     await world.ignore()
     await goes_on(world)
+
+
+async def led_by_the_replica_that_has_most(world):
+    """Upload 100 records. Only the leader keeps those after the first 40, as its segment is longer."""
+    await offloaded(world, 40, segment_bytes="1000000")
+    await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1h", "local_retention_bytes": "-1"})
+    await asyncio.sleep(1)
+    copy, keeper = world.copy(disks=False), world.leader(T)
+    first, second = (each for each in world.cluster.brokers if each != keeper)
+    await world.write(T, 60)
+    await elect(world, first)
+    await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+    assert all(world.log(each, T).begin_segment() for each in (first, second))
+    await world.write(T, 1)
+    await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "0"})
+    await world.until(
+        lambda: all(world.log(it, T).log_start_offset == 100 for it in (first, second)), "release"
+    )
+    await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "-1"})
+    await elect(world, keeper)
+    await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+    assert world.log(keeper, T).log_start_offset == 40
+    return copy, keeper, first
+
+
+async def a_follower_has_every_record(world, number, start):
+    """Elect it before the leader can upload anything else."""
+    world.bucket.is_down = True
+    await elect(world, number)
+    world.bucket.is_down = False
+    await world.read_all(T, start=start)
+
+
+async def what_only_followers_released_is_kept_when_the_bucket_is_ignored(world):
+    copy, keeper, follower = await led_by_the_replica_that_has_most(world)
+    await world.recover(copy)
+    await elect(world, keeper)
+    await world.ignore()
+    await world.until(lambda: world.pointer(T).cluster_epoch == world.image.cluster_epoch, "it is settled")
+    await a_follower_has_every_record(world, follower, 0)
+
+
+async def what_only_the_leader_has_survives_an_election_after_a_lost_bucket(world):
+    _, _, follower = await led_by_the_replica_that_has_most(world)
+    for key in list(world.bucket.objects):
+        world.lose(key)
+    (gone,) = (await world.admin.enable_tier(world.bucket.url, lost=True)).details
+    require(gone.offsets == range(40), LISTED, str(gone))
+    await until_started_over(world)
+    await a_follower_has_every_record(world, follower, 40)
+
+
+async def what_only_the_leader_has_survives_an_election_after_a_repair(world):
+    _, _, follower = await led_by_the_replica_that_has_most(world)
+    for key in world.entries(T):
+        world.lose(key)
+    repairing = asyncio.ensure_future(world.repair({FIRST: range(40)}))
+    await until_started_over(world)
+    await repairing
+    await a_follower_has_every_record(world, follower, 40)
+
+
+async def until_started_over(world):
+    async with asyncio.timeout(60):
+        while not world.pointer(T).start_offset:  # the first such pointer counts
+            await asyncio.sleep(0.001)
+    require(world.pointer(T).end_offset >= 100, KEPT, f"followers start above {world.pointer(T)}")
+
+
+async def a_follower_that_missed_the_choice_copies_what_the_bucket_lacks(world):
+    await world.create(T, segment_bytes="1000000", tier_upload_ms="1h")
+    await world.until(lambda: world.image.topic(T).tiers, "the first pointer")
+    await world.admin.alter_topic_settings(T, set={"tier": "off"})
+    await world.write(T, 40)
+    await asyncio.sleep(1)
+    copy, keeper = world.copy(disks=True), world.leader(T)
+    late = keeper % 3 + 1
+    assert world.log(late, T).begin_segment()
+    await world.admin.alter_topic_settings(T, set={"tier": "on", "tier_upload_ms": "1s"})
+    await world.until(lambda: world.log(late, T).stored_start_offset == 40, "it leaves the disks")
+    host = world.cluster.brokers[late]
+    await world.recover(([each for each in copy[0] if each[0] is not host], copy[1]))
+    host.kill()
+    leader = world.leader(T)
+    if leader != late:  # it would remember the follower's start
+        world.cluster.brokers[leader].kill()
+        await world.cluster.start_broker(leader)
+    await world.ignore()
+    await world.write(T, 1)
+    await world.cluster.start_broker(late)
+    await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+    await a_follower_has_every_record(world, late, 0)
 
 
 async def a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs(world):
@@ -284,6 +376,10 @@ ACCIDENTS = (
     restored_disks_that_ignore_the_bucket_undo_a_deletion_and_leave_its_folder_alone,
     an_old_copy_finds_its_objects_although_its_manifest_was_swept,
     newer_disks_keep_what_they_released_when_the_bucket_is_ignored,
+    what_only_followers_released_is_kept_when_the_bucket_is_ignored,
+    what_only_the_leader_has_survives_an_election_after_a_lost_bucket,
+    what_only_the_leader_has_survives_an_election_after_a_repair,
+    a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
     a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,
     a_log_remembers_its_tier_when_the_recovered_metadata_does_not,
     a_topic_that_is_created_after_a_recovery_needs_no_bucket,

@@ -140,6 +140,14 @@ def adopt_nothing():
     return patch.object(adoption, "newest", nothing)
 
 
+def overlook_followers():
+    return patch.object(PartitionTier, "on_all_disks_from", property(lambda self: self.log.log_start_offset))
+
+
+def admit_gaps():
+    return patch.object(PartitionTier, "would_leave_gap", lambda self, local_start: False)
+
+
 def use_the_bucket_unasked():
     return _all(
         *(patch.object(each, "is_held", lambda _: False) for each in (store, partition_tier, tier_pointers))
@@ -273,6 +281,24 @@ MUTANTS = (
         "an outdated pointer survives a forced recovery",
         adopt_nothing,
         accidents.a_recovered_cluster_waits_and_then_adopts_the_newest_manifest,
+    ),
+    _mutant(
+        "tier-only-leaders-start",
+        "an ignored bucket takes with it what only followers have released",
+        overlook_followers,
+        accidents.what_only_followers_released_is_kept_when_the_bucket_is_ignored,
+    ),
+    _mutant(
+        "tier-emptied-early",
+        "a repair empties the pointer although followers lack the start of the leader's log",
+        overlook_followers,
+        accidents.what_only_the_leader_has_survives_an_election_after_a_repair,
+    ),
+    _mutant(
+        "tier-late-follower",
+        "a follower rejoins without records that the bucket lacks too",
+        admit_gaps,
+        accidents.a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
     ),
     _mutant(
         "tier-not-held",

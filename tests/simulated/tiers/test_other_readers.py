@@ -4,6 +4,8 @@ import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
+import pytest
+
 from streamkeep import QueueConsumer
 from streamkeep.coordinators import Target
 from streamkeep.mirror.operations.failback import failback
@@ -14,7 +16,7 @@ from tests.sim.bucket import SimBucket
 from tests.sim.regions import Region, Regions
 from tests.sim.seed_run import until
 from tests.sim.simulation import run_simulation
-from tests.sim.tiers.scenes import T, offloaded, play
+from tests.sim.tiers.scenes import FIRST, T, offloaded, play
 from tests.sim.tiers.world import BROKER_SETTINGS, TIERED, shortened
 from tests.sim.whole_cluster import WholeCluster
 
@@ -31,6 +33,45 @@ def test_a_queue_gets_every_job_from_the_bucket_after_an_outage():
                 offsets += [job.offset for job in jobs]
                 await jobs.ack()
         assert sorted(offsets) == list(range(60))
+
+    play(scene)
+
+
+@pytest.mark.parametrize("lost", [0, 1, 2])
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_queue_finishes_after_a_repair_and_accounts_for_the_jobs_that_were_given_up(lost, has_begun):
+    async def scene(world):
+        await world.create(T)
+        await world.admin.create_queue("q", T)
+        for _ in range(3):
+            await world.write(T, 5)
+            await world.offload(T)
+        if has_begun:
+            async with QueueConsumer(world.client, T, queue="q") as queue:
+                await queue.take(15)
+        key, entry = list(world.entries(T).items())[lost]
+        gone = range(entry.base_offset, entry.end_offset)
+        world.lose(key)
+        assert await world.repair({FIRST: gone}) == {FIRST: set(gone)} and len(gone) == 5
+        done = []
+
+        async def work():
+            async with QueueConsumer(world.client, T, queue="q") as queue:
+                while True:
+                    jobs = await queue.take(20)
+                    done.extend(job.offset for job in jobs)
+                    await jobs.ack()
+
+        working = asyncio.ensure_future(work())
+        await asyncio.sleep(20)
+        info = await world.admin.describe_queue("q")
+        working.cancel()
+        await asyncio.wait([working])
+        missed = 15 - len(done)  # the queue's broker may still have had the lost jobs in its cache
+        assert len(set(done)) == len(done) and set(done) | set(gone) == set(range(15))
+        assert missed == 5 or has_begun
+        assert (info.backlog, info.leased, info.waiting, info.acknowledged) == (0, 0, 0, len(done))
+        assert (info.expired, info.superseded) == ((0, missed) if lost else (missed, 0))
 
     play(scene)
 

@@ -259,8 +259,10 @@ class PushStream:
                 return end
             if find_leadership(self._partitions, start, self._hello) != (partition, leadership):
                 raise leadership_lost
-            if leadership.lacks_tombstones(
-                self._hello.broker_id, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch
+            follower_id, tier = self._hello.broker_id, partition.tier
+            has_gap = tier is not None and tier.would_leave_gap(start.log_start_offset)
+            if (has_gap and not leadership.may_succeed(follower_id)) or leadership.lacks_tombstones(
+                follower_id, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch
             ):
                 return await restart(partition.log)
         except (CorruptLogError, OSError) as error:
