@@ -1,8 +1,10 @@
 """What readers get from the rows of Kafka's producers: their limits, and damage."""
 
+import asyncio
+
 import pytest
 
-from streamkeep import Consumer
+from streamkeep import Consumer, Producer
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services.batch_cache import BatchCache
@@ -47,6 +49,43 @@ def test_a_native_reader_gets_the_batches_before_a_damaged_one_and_then_the_erro
     assert converted(intact + damaged) == (for_sdk(intact), 1)
     with pytest.raises(CorruptLogError, match="do not match their checksum"):
         converted(damaged + intact)
+
+
+@pytest.mark.parametrize("converter", ["RowReader", "RowWriter"])
+def test_readers_that_ask_for_a_batch_at_the_same_time_share_one_conversion(converter, monkeypatch):
+    values, conversions, convert = [VALUE] * 5_000, [], getattr(compiled.rows, converter)
+    monkeypatch.setattr(compiled.rows, converter, lambda *it: conversions.append(it) or convert(*it))
+    run = Conversions._run
+
+    async def run_slowly(self, steps):  # Otherwise a conversion takes no simulated time.
+        await asyncio.sleep(0.1)
+        return await run(self, steps)
+
+    monkeypatch.setattr(Conversions, "_run", run_slowly)
+
+    async def read_rows(world):
+        async with Consumer(world.client()) as consumer:
+            await consumer.assign({("t", 0): "earliest"})
+            return len([record async for record in consumer.records(until={("t", 0): len(values)})])
+
+    async def read_columns(world):
+        return len(rows_by_offset((await fetch(world.connect(), "t", max_wait_ms=10_000)).records))
+
+    async def story(world):
+        await world.admin.create_topic("t", partitions=1)
+        await world.sleep(1)
+        read = read_rows if converter == "RowReader" else read_columns
+        reads = asyncio.gather(*(read(world) for _ in range(3)))
+        await world.sleep(1)
+        if read is read_rows:
+            await produce(world.connect(), "t", kafka_batch(values))
+        else:
+            async with Producer(world.client()) as producer:
+                await producer.send_many("t", values)
+        return await reads
+
+    assert run_kafka_world(story) == [len(values)] * 3
+    assert len(conversions) == 1
 
 
 async def read_with_kafka(world, flip):
