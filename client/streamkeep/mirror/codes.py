@@ -41,6 +41,11 @@ SCHEMAS_NOT_COPIED = _error(
     "destination, or none",
     "Let the link copy it. If the link's records use no schemas, list it in `exclude_topics`.",
 )
+SCHEMAS_UNUSED = _notice(
+    "schemas-unused",
+    "the link does not copy {topic}, because the destination has its own; the source had no schemas when it "
+    "was last asked, and its first one will make this an error",
+)
 MOVE_UNFINISHED = _error("move-unfinished", "an unfinished move has left {topics} in the state {state}")
 TOPIC_PROMOTED = _notice("topic-promoted", "the destination has promoted {topics}")
 SOURCE_GROWING = _error(

@@ -51,6 +51,7 @@ FROZEN_DETAIL = (
 )
 MISSING_DETAIL = "the source has no such topic, or ACLs hide it from the link"
 RECREATED_DETAIL = "the source has a new topic of this name, which the promoted one keeps from being copied"
+UNUSED_DETAIL = "the destination has a registry of its own, and the source's has no schemas yet"
 
 OF_MIRRORS = (State.COPYING, State.STOPPED, State.SOURCE_FROZEN, State.SOURCE_GONE, State.UNSELECTED)
 

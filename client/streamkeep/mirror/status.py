@@ -12,6 +12,7 @@ from streamkeep.mirror import codes
 from streamkeep.mirror.comparison.compare import compare
 from streamkeep.mirror.planning import (
     OF_MIRRORS,
+    UNUSED_DETAIL,
     State,
     TopicPlan,
     is_compacted,
@@ -169,6 +170,7 @@ def link_status(
 ) -> MirrorStatus:
     """Combine a link's stored status with the current state of its `topics` in the destination cluster."""
     stored, details = reported(state.status, topics), compare(state, topics)
+    stored = {topic: each for topic, each in stored.items() if each.detail != UNUSED_DETAIL}
     errors = messages((each for each in details if each.kind not in _OF_STATES), Severity.ERROR)
     return MirrorStatus(
         name=name,

@@ -76,6 +76,7 @@ async def test_a_cluster_that_takes_over_without_the_topic_does_not_count_from_o
 async def test_clusters_with_registries_of_their_own_switch_over_only_if_the_file_says_so(regions):
     east = await RegistryProcess(regions.east.cluster, "east").start()
     await RegistryProcess(regions.west.cluster, "west").start()
+    await east.register("s", V2)
     await regions.east.admin.create_topic("shop.orders")
     rules = [Acl("User:*", "read", kind, "shop.orders") for kind in ("subject", "topic")]
     await regions.east.admin.add_acls(rules)
@@ -92,4 +93,40 @@ async def test_clusters_with_registries_of_their_own_switch_over_only_if_the_fil
     report = await regions.operate(switchover, replace(config, exclude_topics=("__schemas",)))
     assert (report.topics, report.warnings) == (["shop.orders"], [])
     assert await regions.west.admin.list_acls() == rules
-    assert await east.code("POST", "/subjects/s/versions", {"schema": V1}) == 200
+    assert await east.code("POST", "/subjects/t/versions", {"schema": V1}) == 200
+
+
+async def link_beside_an_unused_registry(regions):
+    east = await RegistryProcess(regions.east.cluster, "east").start()
+    await (await RegistryProcess(regions.west.cluster, "west").start()).register("s", V2)
+    await regions.east.admin.create_topic("shop.orders")
+    config = regions.config("shop.*")
+    regions.start_link(config)
+    await regions.caught_up(replace(config, exclude_topics=("__schemas",)))
+    return east, config
+
+
+@in_two_regions
+async def test_a_registry_that_was_never_used_is_only_a_notice(regions):
+    _, config = await link_beside_an_unused_registry(regions)
+    drilled = await regions.operate(drill, config, dry_run=True)
+    status = await regions.west.admin.describe_mirror(config.name)
+    assert (drilled.findings, status.state) == ([], "running") and status.lag_s is not None
+    planned = await regions.operate(fail_over, config, dry_run=True)
+    moved = await regions.operate(switchover, config)
+    assert moved.topics == ["shop.orders"]
+    for report in (drilled, status, planned, moved):
+        found = [(each.code, each.severity) for each in report.details if each.topic == "__schemas"]
+        assert found == [("schemas-unused", "notice")]
+
+
+@in_two_regions
+async def test_the_first_schema_makes_an_uncopied_registry_an_error(regions):
+    east, config = await link_beside_an_unused_registry(regions)
+    await east.register("s", V1)
+    with pytest.raises(MirrorOperationError, match="schemas-not-copied"):
+        await regions.operate(switchover, config)
+    await regions.east.write("shop.orders", [b"has an id"])
+    await regions.caught_up(replace(config, exclude_topics=("__schemas",)))
+    assert (await regions.west.admin.describe_mirror(config.name)).state == "degraded"
+    assert "may name other schemas" in str((await regions.operate(fail_over, config, dry_run=True)).warnings)

@@ -74,6 +74,8 @@ def concerning(topics: Collection[str], findings: Iterable[Finding]) -> list[Fin
 def _of_topic(name: str, state: str, detail: str) -> Iterator[Finding]:
     if detail == planning.MISSING_DETAIL:
         yield codes.TOPIC_MISSING(topic=name)
+    elif detail == planning.UNUSED_DETAIL:
+        yield codes.SCHEMAS_UNUSED(topic=name)
     elif state in _UNCOPIED:
         kind = codes.SCHEMAS_NOT_COPIED if name == SCHEMAS_TOPIC else _UNCOPIED[State(state)]
         yield kind(topic=name, why=f"{state}: {detail}" if detail else state)

@@ -9,13 +9,14 @@ from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of, groups_with_members, offsets_of
 from streamkeep.mirror.comparison.facts import Access, Facts, GroupOffsets, Groups
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.planning import TopicPlan, settings_in
+from streamkeep.mirror.planning import UNUSED_DETAIL, State, TopicPlan, settings_in
 from streamkeep.mirror.progress.points import partitions_of
 from streamkeep.mirror.progress.state import LinkState, read_checkpoints
 from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_common.settings.topic import DELETE
+from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
@@ -65,6 +66,26 @@ async def gather(
         return replace(facts, access=(Access(await source.list_acls(), await source.list_users()), ours))
     except AuthorizationFailedError:
         return replace(facts, is_access_denied=True)
+
+
+async def mark_unused_registry(
+    config: LinkConfig, source: Source, cluster_id: str, plans: dict[str, TopicPlan]
+) -> dict[str, TopicPlan]:
+    """Return `plans`, noting if the registry's topic cannot be copied but has never had a record. Call it
+    after taking a restore point: no record in that point can then have a schema's id.
+    """
+    plan = plans.get(SCHEMAS_TOPIC)
+    if plan is None or plan.state is not State.CONFLICT or SCHEMAS_TOPIC in config.named_topics:
+        return plans
+    topic = plan.source
+    if topic is None or config.source.is_kafka or not topic.is_writable or topic.partitions != 1:
+        return plans
+    partition = SourcePartition(TopicPartition(SCHEMAS_TOPIC, 0), topic.topic_id, cluster_id)
+    try:
+        is_unused = await source.offset_at(partition, 0) is None and await source.log_start(partition) == 0
+    except StreamkeepError:  # It may have schemas, so the conflict stays an error.
+        return plans
+    return plans | {SCHEMAS_TOPIC: plan._replace(detail=UNUSED_DETAIL)} if is_unused else plans
 
 
 def selected_groups(config: LinkConfig, point: RestorePoint) -> RestorePoint:

@@ -23,7 +23,7 @@ from streamkeep.admin.mirror_topics import (
 from streamkeep.mirror import codes, planning
 from streamkeep.mirror.comparison.compare import differences, lasting
 from streamkeep.mirror.comparison.facts import Facts
-from streamkeep.mirror.comparison.gathering import gather
+from streamkeep.mirror.comparison.gathering import gather, mark_unused_registry
 from streamkeep.mirror.comparison.matching import source_frame
 from streamkeep.mirror.comparison.stored import stored_findings, to_stored
 from streamkeep.mirror.config import LinkConfig
@@ -215,9 +215,10 @@ class Leader:
                 break
             await destination.refresh()
             plans = self._plan(source)
+        plans = await mark_unused_registry(config, self._source, source.cluster_id, plans)
         for name, plan in plans.items():
             before = (self._plans or {}).get(name)
-            if before is None or before.state is not plan.state:
+            if before is None or (before.state, before.detail) != (plan.state, plan.detail):
                 log = _logger.warning if plan.detail else _logger.info
                 log("topic %s: %s", name, f"{plan.state}: {plan.detail}" if plan.detail else plan.state)
         self._plans = plans

@@ -11,11 +11,11 @@ from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.comparison.compare import compare, concerning, lasting
-from streamkeep.mirror.comparison.gathering import gather
+from streamkeep.mirror.comparison.gathering import gather, mark_unused_registry
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.steps import POLL_S, StoredPoints
-from streamkeep.mirror.planning import TopicPlan, plan_topics
+from streamkeep.mirror.planning import UNUSED_DETAIL, TopicPlan, plan_topics
 from streamkeep.mirror.progress.points import partitions_of
 from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
 from streamkeep.mirror.sources.source import Source
@@ -66,7 +66,8 @@ class Survey:
             return await self.source.take_point(list(filter(None, sources)))
 
         self.point = await take_point()
-        own = [] if plans else [codes.NO_TOPICS(link=self.config.name)]
+        has_topics = any(each.detail != UNUSED_DETAIL for each in plans.values())
+        own = [] if has_topics else [codes.NO_TOPICS(link=self.config.name)]
         own += await self._catch_up() if final is None else ()
         if hidden := self.point.hidden_groups:
             own.append(codes.GROUPS_HIDDEN(item="you", number=hidden))
@@ -102,6 +103,7 @@ class Survey:
             self.destination, lambda each: each.link == config.name or config.selects_topic(each.name)
         )
         plans = plan_topics(config, source, cluster_id, topics)
+        plans = await mark_unused_registry(config, self.source, source.cluster_id, plans)
         if unknown := set(self.topics) - plans.keys():
             raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
         pairs = (each.pair for name, each in plans.items() if not self.topics or name in self.topics)
