@@ -74,13 +74,16 @@ def differences(before: TopicInfo, changes: TopicChanges, defaults: Mapping[str,
     know are omitted.
     """
     names = sorted({*changes.settings, *changes.unset})
-    changed = []
+    changed, overrides = [], overrides_in(before)
     for setting in [TOPIC_SETTINGS[name] for name in names if name in TOPIC_SETTINGS]:
         name = setting.name
         new = setting.canonical(changes.settings[name]) if name in changes.settings else defaults[name]
         old = next((each.value for each in before.settings if each.name == name), setting.default or "")
         if old != new:
             changed.append(f"{name} {setting_text(name, old)} -> {setting_text(name, new)}")
+        elif (name in changes.settings) != (name in overrides):
+            source = "from its default" if name in overrides else "as an override"
+            changed.append(f"{name} stays {setting_text(name, new)} (now {source})")
     if changes.partitions is not None and changes.partitions != len(before.partitions):
         changed.append(f"partitions {len(before.partitions)} -> {changes.partitions}")
     return changed

@@ -29,5 +29,13 @@ def test_what_is_so_already_is_no_change() -> None:
     assert differences(BEFORE, changes, {"durability": "fsync"}) == []
 
 
+def test_an_override_that_comes_or_goes_is_a_change_although_the_value_stays() -> None:
+    changes = TopicChanges({"durability": "fsync"}, ("retention_ms",), None, None)
+    assert differences(BEFORE, changes, {"retention_ms": "86400000"}) == [
+        "durability stays fsync (now as an override)",
+        "retention_ms stays 1d (now from its default)",
+    ]
+
+
 def test_a_setting_that_only_the_cluster_knows_is_left_out() -> None:
     assert differences(BEFORE, TopicChanges({"of_tomorrow": "1"}, (), None, None), {}) == []
