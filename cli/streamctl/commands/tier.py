@@ -185,6 +185,8 @@ def repair(
         note("No object is missing" + (" or damaged." if deep else "; --deep also finds damaged ones."))
     else:
         note("Nothing was changed." if dry_run else "Repaired. Make a new backup.")
+        if not deep:
+            note("Damaged objects that no reader has met were not looked for; --deep finds them.")
 
 
 def _show_losses(report: TierReport) -> None:

@@ -16,7 +16,7 @@ M = TypeVar("M", bound=Message)
 class DamagedObjectError(CorruptLogError):
     """An object in the bucket is missing or fails a check. No replica is at fault."""
 
-    advice = "Put the object back from a copy of the bucket, or run `streamctl tier repair`."
+    advice = "Put the object back from a copy of the bucket, or run `streamctl tier repair --deep`."
 
     @classmethod
     def of(cls, key: str, reason: str) -> DamagedObjectError:
