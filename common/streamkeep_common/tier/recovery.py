@@ -31,17 +31,22 @@ CHOOSE: Final = (
 )
 HELD: Final = f"since its recovery, the cluster does not use the bucket, and tiered partitions wait: {CHOOSE}"
 
+_IF_COPIED: Final = (
+    "If the brokers' directories are from an earlier copy, adopting leaves groups and compacted topics as "
+    "they were then: consumers repeat their work, and a Streams application with a repartition topic can "
+    "count records twice or miss them, so start it over with `streamctl streams reset`"
+)
 UNDECIDED: Final = Kind(
     "bucket-undecided",
     Severity.WARNING,
     "the cluster will not use its bucket {item} until it is told to; writers to tiered topics and readers of "
-    f"the bucket's records wait. Once it runs, {CHOOSE}",
+    f"the bucket's records wait. Once it runs, {CHOOSE}. {_IF_COPIED}",
 )
 ADOPTED: Final = Kind(
     "bucket-adopted",
     Severity.WARNING,
     "tiered topics take the newer records and deletions in the bucket {item}, and the cluster deletes "
-    "objects there; no other cluster with its id may still be using it",
+    f"objects there; no other cluster with its id may still be using it. {_IF_COPIED}",
 )
 IGNORED: Final = Kind(
     "bucket-ignored",
