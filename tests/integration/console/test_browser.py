@@ -364,7 +364,7 @@ def test_a_mirror_link_shows_its_topics_its_problems_and_that_it_has_stopped(pag
         link = asyncio.run_coroutine_threadsafe(run_link(config), running.loop)
         try:
             page.goto("/mirrors")
-            expect(page.locator(".findings")).to_contain_text("dr: absent:")
+            expect(page.locator(".findings")).to_contain_text(re.compile(r"dr: .*absent.*topic-missing"))
             page.get_by_role("link", name="dr", exact=True).click()
             expect(page.locator("tbody")).to_contain_text(
                 re.compile(r"absent\s*missing.*payments\s*copying", re.DOTALL)
