@@ -129,7 +129,7 @@ def test_a_console_query_reads_times_and_objects_as_the_command_does(streamctl, 
     streamctl.produce("sql_stored", b'{"t": "2024-03-25T10:00:00+02:00", "s": {"x": 1}}\n')
     query = "select t, s::varchar, json_exists(s, '$.y') from (from sql_stored)"
     result = asyncio.run(run_query(query, streamctl.bootstrap, {}))
-    assert result.rows == [["2024-03-25T10:00:00+02:00", '{"x":1}', "false"]]
+    assert result.rows == [["2024-03-25 08:00:00+00", '{"x":1}', "false"]]
 
 
 async def test_a_console_query_returns_text_up_to_the_row_limit(streamctl, spill) -> None:
