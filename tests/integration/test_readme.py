@@ -38,7 +38,9 @@ def test_every_block_does_what_it_says(typist: Typist) -> None:
 
 def test_every_make_target_and_every_file_it_names_is_there() -> None:
     text = (ROOT / README).read_text()
-    makefile = (ROOT / "Makefile").read_text() + (ROOT / "tests/trials.mk").read_text()
+    makefile = "".join(
+        (ROOT / name).read_text() for name in ("Makefile", "scripts/release.mk", "tests/trials.mk")
+    )
     targets = re.findall(r"(?:^|`)make ([a-z]+)", text, re.MULTILINE)
     assert targets and all(re.search(rf"^{target}:", makefile, re.MULTILINE) for target in targets)
     assert all((ROOT / path).exists() for path in re.findall(r"\]\(([^)#:]+)\)", text))
