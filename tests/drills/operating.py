@@ -261,8 +261,19 @@ class Operator:
                     admin.alter_topic_settings(topic, unset=["retention_bytes"])
         elif stale:
             self.run("topic", "delete", *sorted(stale), site=self.shop.standby)
+            self._await_mirrors(stale)
         else:
             self.follow(answer.text, self.shop.standby, followed)
+
+    def _await_mirrors(self, names):
+        """The status omits a deleted mirror until the link has noticed the deletion."""
+        with self.shop.live.connect() as live, self.shop.standby.connect() as standby:
+            wanted = names & {each.name for each in live.list_topics()}
+
+            def are_back():
+                return not self._link.is_running or wanted <= {each.name for each in standby.list_topics()}
+
+            wait_for(are_back, "the new mirrors", 0.3)
 
     def await_uploads(self, topics):
         """Wait until the bucket has every record of these topics, and return their partitions' states."""
