@@ -57,6 +57,14 @@ def skipped_offsets(mirror: MirrorRecord, partitions: int) -> dict[int, range]:
     return dict.fromkeys(range(partitions), range(max(each.stop for each in gaps.values()))) | gaps
 
 
+def without_skipped(offsets: range, gap: range, *, end_offset: int) -> list[range]:
+    """Return the runs of `offsets` outside the `skipped_offsets` of a partition that ends at `end_offset`."""
+    if not gap or end_offset < gap.stop:  # Release 0.2.0 left no gap in an added partition.
+        return [offsets] if offsets else []
+    below = range(offsets.start, min(offsets.stop, gap.start))
+    return [each for each in (below, range(max(offsets.start, gap.stop), offsets.stop)) if each]
+
+
 def first_own_producer_id(cluster_id: str) -> int:
     """Return the point in `OWN_PRODUCER_IDS` from which this cluster counts. It differs for each cluster."""
     return OWN_PRODUCER_IDS[int.from_bytes(sha256(cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)]

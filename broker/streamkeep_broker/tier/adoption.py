@@ -63,6 +63,24 @@ async def bridge(tier: PartitionTier, store: Store) -> TierRecord | None:
     return best
 
 
+async def were_deleted(tier: PartitionTier, store: Store) -> bool:
+    """Return whether the records between an empty pointer and the log were deleted before their upload.
+
+    Only a deletion raises a log's start above the last upload. Raises BucketError.
+    """
+    if tier.note is None or tier.note.manifest_folder is None:
+        return True
+    prefix = tier.remote.folder_in(tier.note.manifest_folder)
+    names = await store.sizes_in(prefix)
+    latest = max([tier.pointer.generation, *(generation_of(each) or 0 for each in names)])
+    last = [each for each in manifests_in(names) if each.generation == latest]
+    try:
+        loaded = [await load_manifest(store.get, f"{prefix}/{each}") for each in last]
+    except DamagedObjectError:
+        return False
+    return bool(loaded) and all(each.manifest.end_offset < tier.log.log_start_offset for each in loaded)
+
+
 async def _later_manifests(
     tier: PartitionTier, store: Store, *, newest_first: bool
 ) -> AsyncGenerator[tuple[str, TierManifest], None]:

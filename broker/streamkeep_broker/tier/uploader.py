@@ -21,11 +21,13 @@ from streamkeep_broker.tier.uploading import Upload
 from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.mirroring import without_skipped
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError
 from streamkeep_common.tier.manifests import Part
 from streamkeep_common.tier.sealing import DamagedObjectError
+from streamkeep_proto.v1.coordinator_pb2 import TierChange
 from streamkeep_proto.v1.metadata_pb2 import BUCKET_ADOPTED, BUCKET_IGNORED, BUCKET_LOST
 from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, TierManifest
 
@@ -85,7 +87,7 @@ class Uploader:
 
     def _knows_starts(self, tier: PartitionTier) -> bool:
         """Return False while a partition that leaves its folder waits to hear where its followers start."""
-        is_leaving = tier.is_moving or (not tier.is_settled and self._choice() == BUCKET_IGNORED)
+        is_leaving = tier.is_moving or (not tier.is_settled and self._choice() != BUCKET_ADOPTED)
         leadership = tier.replica.leadership
         return not (is_leaving and tier.serves and leadership is not None and leadership.expects_followers)
 
@@ -197,6 +199,7 @@ class Uploader:
         )
         change = change_of(tier, leading)
         change.uploaded.CopyFrom(upload.pointer())
+        change.adopts = not tier.is_settled
         tier.remote.remember(loaded)
         await self.commits.send_one(change)
 
@@ -205,33 +208,49 @@ class Uploader:
         log, pointer, change, choice = tier.log, tier.pointer, change_of(tier, leading), self._choice()
         topic = self.image().topics.get(log.topic_id)
         cuts = () if topic is None or topic.mirror is None else topic.mirror.cuts
-        has_gap, found = tier.serves and log.log_start_offset > pointer.end_offset, None
+        found, change.adopts = None, True
         if choice == BUCKET_ADOPTED:
             found = await adoption.newest(
                 tier, self.store, [it for it in cuts if it.partition == log.partition]
             )
         elif choice == BUCKET_IGNORED and tier.serves and tier.on_all_disks_from > pointer.end_offset:
             found = await adoption.bridge(tier, self.store)
-        had_objects = tier.note is not None and tier.note.manifest_folder is not None
         if found is not None:
             _logger.warning("%s adopts the manifest %s after a forced recovery", log.name, found.manifest)
             change.uploaded.CopyFrom(found)
-        elif has_gap and (
-            choice == BUCKET_LOST or (had_objects and pointer.start_offset == pointer.end_offset)
-        ):
-            gone = [range(pointer.end_offset, log.log_start_offset)]
-            if choice != BUCKET_LOST and not _may_go_on(tier, leading, gone, is_damaged=True):
-                return
-            change.start_offset = log.log_start_offset
-        change.adopts = True
+        elif tier.serves and (choice == BUCKET_LOST or pointer.start_offset == pointer.end_offset):
+            await self._settle_from_disk(tier, leading, change)
+            return
         await self.commits.send_one(change)
+
+    async def _settle_from_disk(self, tier: PartitionTier, leading: Leading, change: TierChange) -> None:
+        """Settle a partition of which the bucket has no records, so that it starts with its leader's log."""
+        log, pointer, gone = tier.log, tier.pointer, _not_on_disk(tier)
+        if gone and self._choice() != BUCKET_LOST and await adoption.were_deleted(tier, self.store):
+            gone = []
+        if gone and not _may_go_on(tier, leading, gone, is_damaged=True):
+            return
+        needed = tier.on_all_disks_from
+        # A mirror's limit cannot rise until it is settled.
+        reach = upload_limit(log) if log.is_mirror else log.log_end_offset
+        if max(log.log_start_offset, pointer.end_offset) < needed <= log.log_end_offset == reach:
+            await self._start_over(tier, leading)
+        else:
+            change.start_offset = log.log_start_offset if log.log_start_offset > pointer.end_offset else 0
+            await self.commits.send_one(change)
+        if gone and tier.pointer.start_offset >= gone[-1].stop:
+            _note_repaired(tier, leading, gone)
 
     async def _mend(self, tier: PartitionTier, leading: Leading) -> None:
         """Give the partition a pointer that names only intact objects, and only in the cluster's folder."""
         asked, pointer = leading.repair if leading.is_repairing else None, tier.pointer
         is_whole_on_disk = not tier.serves or tier.on_all_disks_from <= pointer.start_offset
         if tier.is_moving and (is_whole_on_disk or self._choice() == BUCKET_LOST):
-            await self._start_over(tier, leading)
+            if not (gone := _not_on_disk(tier)):
+                await self._start_over(tier, leading)
+            elif _may_go_on(tier, leading, gone, is_damaged=True):
+                await self._start_over(tier, leading)
+                _note_repaired(tier, leading, gone)
             return
         if asked is not None and not await self._mend_marker(tier, asked):
             return
@@ -239,7 +258,8 @@ class Uploader:
         found = await repair.survey(tier, self.store, is_deep=bool(asked and asked.is_deep), now_ms=now_ms)
         if asked is not (leading.repair if leading.is_repairing else None):
             return
-        if not _may_go_on(tier, leading, found.gone, is_damaged=found.is_damaged):
+        gone = _used(tier, found.gone)
+        if not _may_go_on(tier, leading, gone, is_damaged=found.is_damaged):
             return
         if kept := repair.worth_keeping(tier, found.intact):
             again = range(max(kept[-1].end_offset, tier.log.log_start_offset), pointer.end_offset)
@@ -249,10 +269,8 @@ class Uploader:
             tier.repaired(leading)
         else:
             await self._start_over(tier, leading)
-        if found.gone:
-            _logger.error("%s has given up %s", tier.log.name, _offsets_text(found.gone))
         if asked is not None:
-            asked.outcome.is_done = asked.outcome.is_repaired = True
+            _note_repaired(tier, leading, gone)
 
     async def _mend_marker(self, tier: PartitionTier, asked: Repair) -> bool:
         """Write a lost marker again if the manifest shows this to be the right bucket. Returns whether the
@@ -321,6 +339,24 @@ def _may_go_on(tier: PartitionTier, leading: Leading, gone: Sequence[range], *, 
     is_done = asked.is_dry or not (is_damaged or tier.is_moving) or not all(_allows(asked, it) for it in gone)
     asked.outcome.CopyFrom(RepairedUploads(is_damaged=is_damaged, gone=spans, is_done=is_done))
     return not is_done
+
+
+def _note_repaired(tier: PartitionTier, leading: Leading, gone: Sequence[range]) -> None:
+    assert leading.repair is not None, "only a repair gives up records"
+    if gone:
+        _logger.error("%s has given up %s", tier.log.name, _offsets_text(gone))
+    leading.repair.outcome.is_done = leading.repair.outcome.is_repaired = True
+
+
+def _not_on_disk(tier: PartitionTier) -> list[range]:
+    """Return the offsets that the partition loses if it starts again with its leader's log."""
+    return _used(tier, [range(tier.pointer.start_offset, tier.log.log_start_offset)] if tier.serves else [])
+
+
+def _used(tier: PartitionTier, spans: Sequence[range]) -> list[range]:
+    log = tier.log
+    gap = range(0) if log.is_mirror else log.skipped_offsets
+    return [it for each in spans for it in without_skipped(each, gap, end_offset=log.log_end_offset)]
 
 
 def _allows(asked: Repair, gone: range) -> bool:

@@ -78,6 +78,7 @@ def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **o
     """
     from streamctl.connection import ask
     from streamkeep_common.bucket_urls import checked_bucket_url
+    from streamkeep_common.findings import Severity, messages
 
     if options["moved"] and options["lost"]:
         raise click.UsageError("--moved and --lost cannot be used together")
@@ -104,6 +105,8 @@ def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **o
     if invocation.is_data:
         details = [each.to_json() for each in report.details]
         emit(invocation, {"url": url, "topics": report.topics, "details": details})
+    if failures := messages(report.details, Severity.ERROR):
+        raise CommandError(failures[0])
 
 
 @tier.command()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.admin.tier_repair import TierReport, only_in_bucket, planned, repair
+from streamkeep.admin.tier_repair import TierReport, give_up, only_in_bucket, planned, repair
 from streamkeep.admin.tier_status import TierStatus, tier_status
 from streamkeep.coordinators import Target
 from streamkeep.topic_partition import TopicPartition
@@ -21,7 +22,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
     raise_if_error,
 )
-from streamkeep_common.findings import Kind, Severity
+from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, TIER_FEATURE_LEVEL
 from streamkeep_common.tier.names import new_token
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -59,7 +60,8 @@ class TierAdmin(ClusterAdmin):
 
         `delete_delay_ms` is how long objects outlive their use: 7 days at first, and then unchanged. Once a
         partition has objects, another URL needs `moved`, which says that they have all been copied there, or
-        `lost`, which gives up the records that only they had and uploads the rest again.
+        `lost`, which gives up the records that only they had and uploads the rest again. A partition whose
+        leader changes meanwhile and would lose more is reported as `not-repaired`, and needs `repair_tier`.
         Raises ValueError for a URL that is malformed or contains a credential. After TimedOutError, which
         gives the brokers' reasons, the URL stays stored and the brokers keep trying.
         """
@@ -70,9 +72,9 @@ class TierAdmin(ClusterAdmin):
         )
         report = TierReport()
         if lost:
-            await self._add_choice(request, BUCKET_LOST)
-            report.details += only_in_bucket((await self.describe_tier()).partitions)
-        await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
+            report.details += await self._lose(request, validate_only=validate_only, timeout_ms=timeout_ms)
+        else:
+            await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
         report.topics = await self._own_topics_to_tier()
         if not validate_only:
             changes = [AlterTopicSettings(name=each, set={"tier": "on"}) for each in report.topics]
@@ -126,6 +128,22 @@ class TierAdmin(ClusterAdmin):
             patience_s=self._wait_s(timeout_ms),
         )
 
+    async def _lose(
+        self, request: EnableTierRequest, *, validate_only: bool, timeout_ms: int | None
+    ) -> list[Finding]:
+        """Replace a lost bucket, and return what is gone. As in a repair, leaders give up nothing else."""
+        await self._add_choice(request, BUCKET_LOST)
+        partitions = (await self.describe_tier()).partitions
+        topics = await self._describe(sorted({each.topic for each in partitions}))
+        found = list(only_in_bucket(partitions, topics))
+        change = partial(self._change_bucket, request, validate_only=validate_only, timeout_ms=timeout_ms)
+        if not validate_only and any(each.offsets for each in found):
+            await change(awaits_partitions=False)
+            found = await give_up(self._client, found, patience_s=self._wait_s(timeout_ms))
+        if all(each.severity != Severity.ERROR for each in found):
+            await change()
+        return found
+
     async def _own_topics_to_tier(self) -> list[str]:
         """Finding them takes a consumer of compacted topics, so the public `Admin` does that."""
         return []
@@ -145,7 +163,12 @@ class TierAdmin(ClusterAdmin):
             )
 
     async def _change_bucket(
-        self, request: EnableTierRequest, *, validate_only: bool, timeout_ms: int | None
+        self,
+        request: EnableTierRequest,
+        *,
+        validate_only: bool,
+        timeout_ms: int | None,
+        awaits_partitions: bool = True,
     ) -> None:
         request.validate_only = validate_only
         store = (await self._ask(Target.ACTIVE, methods.ENABLE_TIER, request)).store
@@ -156,7 +179,7 @@ class TierAdmin(ClusterAdmin):
             status = await self.describe_tier()
             if (status.url, status.folder) != (store.url, store.folder or status.cluster_id):
                 return ["the change is not in effect yet"]
-            waiting = (it for it in status.partitions if it.state == "waiting")
+            waiting = (it for it in status.partitions if it.state == "waiting" and awaits_partitions)
             return status.bucket_problems or [f"{it.topic}-{it.partition}: {it.detail}" for it in waiting]
 
         await self._until(obstacles, f"{store.url} is stored, but not all brokers could use it", timeout_ms)

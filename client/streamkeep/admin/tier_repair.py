@@ -14,6 +14,8 @@ from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownTopi
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.methods import REPAIR_UPLOADS
+from streamkeep_common.mirroring import MIRROR_STATES, skipped_offsets, without_skipped
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, RepairUploadsRequest
 
 POLL_S: Final = 0.2
@@ -29,11 +31,17 @@ RECORDS_GONE: Final = Kind(
     "{count} offsets are neither in the bucket nor on a leader's disk, and are given up: {ranges}",
     advice="A backup's copy may still have them.",
 )
+LOSS_UNKNOWN: Final = Kind(
+    "tier-loss-unknown",
+    Severity.WARNING,
+    "no leader has reported what {partitions} had only in the bucket, so nothing of theirs is given up",
+    advice="Run `streamctl tier repair` once they have leaders.",
+)
 NOT_REPAIRED: Final = Kind(
     "not-repaired",
     Severity.ERROR,
     "{partitions} stayed as they were, because records would have been given up that the plan did not list",
-    advice="Run the repair again.",
+    advice="Run `streamctl tier repair` for a new plan.",
 )
 
 Spans = Sequence[range]
@@ -49,12 +57,29 @@ class TierReport:
     """The damaged partitions, and the offsets that are gone."""
 
 
-def only_in_bucket(partitions: Iterable[PartitionTier]) -> Iterator[Finding]:
-    """Yield the records that are gone with the bucket. Without a leader's report, any uploaded may be."""
+def only_in_bucket(partitions: Iterable[PartitionTier], topics: Iterable[TopicInfo]) -> Iterator[Finding]:
+    """Yield the records that are gone with the bucket, and the partitions of which that is unknown."""
+    writable = (each for each in topics if each.mirror.state not in MIRROR_STATES)
+    gaps = {each.name: skipped_offsets(each.mirror, len(each.partitions)) for each in writable}
     for each in partitions:
-        end_offset = each.uploaded_end_offset if each.local_start_offset is None else each.local_start_offset
-        if offsets := range(each.start_offset or 0, end_offset):
+        if each.start_offset is None or each.local_start_offset is None:
+            yield LOSS_UNKNOWN(topic=each.topic, partition=each.partition)
+            continue
+        lost = range(each.start_offset, each.local_start_offset)
+        gap = gaps.get(each.topic, {}).get(each.partition, range(0))
+        for offsets in without_skipped(lost, gap, end_offset=each.high_watermark or 0):
             yield RECORDS_GONE(topic=each.topic, partition=each.partition, offsets=offsets)
+
+
+async def give_up(client: Client, listed: Sequence[Finding], *, patience_s: float) -> list[Finding]:
+    """Have the leaders give up what `only_in_bucket` has listed, and return the list as it has turned out."""
+    may_lose = planned(TierReport(details=[each for each in listed if each.offsets]))
+    done = await repair(client, may_lose, deep=False, validate_only=False, patience_s=patience_s)
+    answered = planned(done)
+    # A leader that is elected after the change has nothing to report.
+    found = [each for each in listed if (each.topic, each.partition) not in answered]
+    found += (each for each in done.details if each.kind is not OBJECTS_DAMAGED)
+    return sorted(found, key=lambda each: (each.topic, each.partition))
 
 
 def planned(plan: TierReport) -> dict[TopicPartition, list[range]]:

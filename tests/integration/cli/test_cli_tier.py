@@ -98,6 +98,22 @@ def test_verify_names_a_bad_object(tiered, pattern, change, flags, problem):
     assert fault["problem"].startswith(problem)
 
 
+@pytest.mark.parametrize("flags", [(), ("--deep",)])
+def test_a_repair_says_what_it_has_not_looked_for(tiered, flags):
+    streamctl, folder = tiered
+    said = streamctl("tier", "repair", *flags).err
+    assert ("No object is missing or damaged." if flags else "--deep also finds damaged ones") in said
+    path = min(folder.glob("**/*.log"))
+    original = path.read_bytes()
+    try:
+        path.unlink()
+        said = streamctl("tier", "repair", "--dry-run", *flags).err
+    finally:
+        path.write_bytes(original)
+    assert "gone: events:0 offsets 0 to" in said and "Nothing was changed." in said
+    assert ("were not looked for; --deep finds them" in said) == (not flags)
+
+
 def test_a_bucket_that_no_broker_can_use_is_unhealthy(tmp_path):
     with Cluster() as cluster:
         streamctl = Streamctl(tmp_path, cluster.bootstrap)

@@ -4,12 +4,13 @@ Each takes a running `TiersWorld`, and raises InvariantError if its promise is b
 """
 
 import asyncio
+from contextlib import suppress
 from unittest.mock import patch
 
 import pytest
 
 from streamkeep import AtTime
-from streamkeep.errors import InvalidRequestError
+from streamkeep.errors import InvalidRequestError, TimedOutError
 from streamkeep_broker.tier.audit import AUDIT_S
 from streamkeep_common import methods
 from streamkeep_common.seams.bucket import BucketDeniedError
@@ -17,7 +18,7 @@ from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
 from tests.sim.bucket import SimBucket
 from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, NO_WAIT, SAME, WHOLE
 from tests.sim.tiers.scenes import FIRST, T, elect, leader_address, offloaded
-from tests.sim.tiers.world import COMPACTED, DELAY_S
+from tests.sim.tiers.world import COMPACTED, DELAY_S, PATIENCE_MS
 from tests.sim.violation import require
 
 
@@ -165,12 +166,99 @@ async def what_only_followers_released_is_kept_when_the_bucket_is_ignored(world)
 
 async def what_only_the_leader_has_survives_an_election_after_a_lost_bucket(world):
     _, _, follower = await led_by_the_replica_that_has_most(world)
-    for key in list(world.bucket.objects):
-        world.lose(key)
-    (gone,) = (await world.admin.enable_tier(world.bucket.url, lost=True)).details
+    (gone,) = await lose_the_bucket(world)
     require(gone.offsets == range(40), LISTED, str(gone))
     await until_started_over(world)
     await a_follower_has_every_record(world, follower, 40)
+
+
+async def lose_the_bucket(world):
+    for key in list(world.bucket.objects):
+        world.lose(key)
+    world.judge.is_held = False
+    return (await world.admin.enable_tier(world.bucket.url, lost=True, timeout_ms=PATIENCE_MS)).details
+
+
+async def what_only_the_leader_has_survives_a_recovery_that_has_lost_the_bucket(world, *, rebuilds=False):
+    copy, keeper, follower = await led_by_the_replica_that_has_most(world)
+    await world.recover(None if rebuilds else copy)
+    await elect(world, keeper)
+    losing = asyncio.ensure_future(lose_the_bucket(world))
+    async with asyncio.timeout(60):
+        while world.pointer(T).cluster_epoch != world.image.cluster_epoch:  # the first such pointer counts
+            await asyncio.sleep(0.001)
+    world.bucket.is_down = True
+    await elect(world, follower)
+    world.bucket.is_down = False
+    (gone,) = await losing
+    require(gone.offsets == range(40), LISTED, str(gone))
+    await world.read_all(T, start=40)
+
+
+async def what_only_the_leader_has_survives_a_rebuild_that_has_lost_the_bucket(world):
+    await what_only_the_leader_has_survives_a_recovery_that_has_lost_the_bucket(world, rebuilds=True)
+
+
+async def a_new_leader_gives_up_no_more_of_a_lost_bucket_than_was_listed(world):
+    _, keeper, follower = await led_by_the_replica_that_has_most(world)
+    rightly = world.admin._change_bucket
+
+    async def after_an_election(*arguments, **options):
+        await elect(world, follower)
+        await rightly(*arguments, **options)
+
+    with patch.object(world.admin, "_change_bucket", after_an_election):
+        found = await lose_the_bucket(world)
+    await asyncio.sleep(DELAY_S)
+    require(not world.pointer(T).start_offset, LISTED, f"{found} left {world.pointer(T)}")
+    assert [each.code for each in found] == ["not-repaired"]
+    await elect(world, keeper)
+    require(await world.repair({FIRST: range(40)}) == {FIRST: set(range(40))}, LISTED, "not all are listed")
+    await a_follower_has_every_record(world, follower, 40)
+
+
+async def deleted_before_their_upload(world):
+    """Upload 40 records, and delete them together with 20 more. Return a copy from before those 20."""
+    await offloaded(world, 40, segment_bytes="1000000")
+    await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1h"})
+    await world.admin.delete_records({FIRST: 40})
+    copy = world.copy(disks=False)
+    await world.write(T, 20)
+    await world.admin.delete_records({FIRST: 60})
+    await world.write(T, 5)
+    await asyncio.sleep(1)
+    return copy
+
+
+async def records_that_were_deleted_before_their_upload_hold_up_no_recovery(world):
+    await world.recover(await deleted_before_their_upload(world))
+    await world.adopt()
+    await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1s"})
+    await goes_on(world, start=60)
+
+
+async def records_that_were_deleted_before_their_upload_hold_up_no_rebuild(world):
+    await deleted_before_their_upload(world)
+    await world.recover()
+    await world.ignore()
+    await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1s"})
+    await goes_on(world, start=60)
+
+
+async def records_whose_manifest_is_lost_do_not_count_as_deleted_after_a_rebuild(world):
+    await offloaded(world, 40, segment_bytes="1000000")
+    await world.write(T, 20)
+    await world.offload(T)
+    await asyncio.sleep(1)
+    (key,), leader = world.keys(world.pointer(T).manifest), world.leader(T)
+    world.lose(key)
+    await world.recover()
+    await elect(world, leader)
+    world.judge.is_held = False
+    with suppress(TimedOutError):
+        await world.admin.ignore_bucket(timeout_ms=10_000)
+    (found,) = (await world.admin.describe_tier([T])).partitions
+    require(found.start_offset == 0 and "neither in the bucket nor on disk" in found.detail, KEPT, str(found))
 
 
 async def what_only_the_leader_has_survives_an_election_after_a_repair(world):
@@ -313,9 +401,7 @@ async def a_lost_bucket_is_replaced_with_what_the_disks_have(world):
     await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "-1"})
     await world.write(T, 100)
     await world.until(lambda: world.pointer(T).end_offset == 200, "an upload")
-    for key in list(world.bucket.objects):
-        world.lose(key)
-    (gone,) = (await world.admin.enable_tier(world.bucket.url, lost=True)).details
+    (gone,) = await lose_the_bucket(world)
     require(gone.offsets == range(100), LISTED, str(gone))
     await world.until(lambda: world.pointer(T).folder, WHOLE, "it starts over")
     world.judge.expects_damage = False
@@ -378,6 +464,12 @@ ACCIDENTS = (
     newer_disks_keep_what_they_released_when_the_bucket_is_ignored,
     what_only_followers_released_is_kept_when_the_bucket_is_ignored,
     what_only_the_leader_has_survives_an_election_after_a_lost_bucket,
+    what_only_the_leader_has_survives_a_recovery_that_has_lost_the_bucket,
+    what_only_the_leader_has_survives_a_rebuild_that_has_lost_the_bucket,
+    a_new_leader_gives_up_no_more_of_a_lost_bucket_than_was_listed,
+    records_that_were_deleted_before_their_upload_hold_up_no_recovery,
+    records_that_were_deleted_before_their_upload_hold_up_no_rebuild,
+    records_whose_manifest_is_lost_do_not_count_as_deleted_after_a_rebuild,
     what_only_the_leader_has_survives_an_election_after_a_repair,
     a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
     a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,

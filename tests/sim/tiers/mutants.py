@@ -16,6 +16,7 @@ from streamkeep_broker.tier import (
     store,
     sweeper,
     tiers,
+    uploader,
 )
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
@@ -146,6 +147,14 @@ def overlook_followers():
 
 def admit_gaps():
     return patch.object(PartitionTier, "would_leave_gap", lambda self, local_start: False)
+
+
+def give_up_unlisted_records():
+    return patch.object(uploader, "_allows", lambda asked, gone: True)
+
+
+def take_every_gap_for_a_deletion():
+    return patch.object(adoption, "were_deleted", AsyncMock(return_value=True))
 
 
 def use_the_bucket_unasked():
@@ -299,6 +308,24 @@ MUTANTS = (
         "a follower rejoins without records that the bucket lacks too",
         admit_gaps,
         accidents.a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
+    ),
+    _mutant(
+        "tier-settled-early",
+        "a recovered partition gets an empty pointer although followers lack the start of the leader's log",
+        overlook_followers,
+        accidents.what_only_the_leader_has_survives_a_rebuild_that_has_lost_the_bucket,
+    ),
+    _mutant(
+        "tier-unlisted-loss",
+        "a new leader gives up more of a lost bucket than was listed",
+        give_up_unlisted_records,
+        accidents.a_new_leader_gives_up_no_more_of_a_lost_bucket_than_was_listed,
+    ),
+    _mutant(
+        "tier-lost-as-deleted",
+        "records whose manifest is lost count as deleted",
+        take_every_gap_for_a_deletion,
+        accidents.records_whose_manifest_is_lost_do_not_count_as_deleted_after_a_rebuild,
     ),
     _mutant(
         "tier-not-held",

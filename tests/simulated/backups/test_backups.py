@@ -25,6 +25,7 @@ from tests.sim.backups.story import run_seed
 from tests.sim.backups.world import with_a_bucket
 from tests.sim.bucket import SimBucket
 from tests.sim.seeds import seeds
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -434,3 +435,35 @@ async def test_enabling_a_bucket_tiers_the_libraries_topics_and_a_restore_names_
         assert {
             (it.code, it.group or it.item) for it in details if (it.group or it.item) in ("app", "shop")
         } == expected
+
+
+@pytest.mark.parametrize("command", ["enable --lost", "repair"])
+def test_the_offsets_that_a_restore_has_skipped_are_not_listed_as_gone(command):
+    async def story(world):
+        east = world.east
+        await three_objects(world)
+        await east.admin.delete_topic("t")
+        await world.restore(east)
+        await east.write("t", [b"d", b"e"])
+        await east.admin.alter_topic_settings("t", set={"tier_upload_ms": "1s", "local_retention_bytes": "0"})
+
+        async def is_released():
+            assert (await east.admin.describe_tier()).partitions[0].local_start_offset == 10_000_005
+
+        await eventually(is_released, 60)
+        for name in [each for each in world.bucket.objects if each.endswith(".log")]:
+            del world.bucket.objects[name]
+        if command == "repair":
+            plan = await east.admin.repair_tier(validate_only=True)
+            report = await east.admin.repair_tier(plan=plan)
+        else:
+            plan = await east.admin.enable_tier(world.bucket.url, lost=True, validate_only=True)
+            report = await east.admin.enable_tier(world.bucket.url, lost=True)
+        assert report == plan
+        assert [it.offsets for it in report.details if it.offsets] == [
+            range(3),
+            range(10_000_003, 10_000_005),
+        ]
+        assert (await east.admin.describe_tier()).partitions[0].start_offset == 10_000_005
+
+    with_a_bucket(story)()
