@@ -129,6 +129,9 @@ class Operator:
         if self.shop.clients:
             self.shop.stop_clients()
             return True
+        if "--keep-ahead" in message and "--keep-ahead" not in words:  # The oracle checks what it admits.
+            words.append("--keep-ahead")
+            return True
         if self.follow(message, site, followed, words):
             return True
         if taken := re.search(
@@ -140,9 +143,6 @@ class Operator:
         if other := re.search(r"topic (\S+) .*listing only the other topics with --topic", message):
             topics = {fact[1] for fact in self.shop.configuration() if fact[0] == "partitions"} - {other[1]}
             words += [f"--topic={each}" for each in sorted(topics)]
-            return True
-        if "--keep-ahead" in message and "--keep-ahead" not in words:  # The oracle checks what it admits.
-            words.append("--keep-ahead")
             return True
         if re.search(r"[Ll]ower .*replication factor", message) and "replicas" not in followed:
             followed.append("replicas")
@@ -261,19 +261,8 @@ class Operator:
                     admin.alter_topic_settings(topic, unset=["retention_bytes"])
         elif stale:
             self.run("topic", "delete", *sorted(stale), site=self.shop.standby)
-            self._await_mirrors(stale)
         else:
             self.follow(answer.text, self.shop.standby, followed)
-
-    def _await_mirrors(self, names):
-        """The status omits a deleted mirror until the link has noticed the deletion."""
-        with self.shop.live.connect() as live, self.shop.standby.connect() as standby:
-            wanted = names & {each.name for each in live.list_topics()}
-
-            def are_back():
-                return not self._link.is_running or wanted <= {each.name for each in standby.list_topics()}
-
-            wait_for(are_back, "the new mirrors", 0.3)
 
     def await_uploads(self, topics):
         """Wait until the bucket has every record of these topics, and return their partitions' states."""

@@ -51,6 +51,7 @@ FROZEN_DETAIL = (
 )
 MISSING_DETAIL = "the source has no such topic, or ACLs hide it from the link"
 RECREATED_DETAIL = "the source has a new topic of this name, which the promoted one keeps from being copied"
+DELETED_DETAIL = "the destination's topic was deleted since the link last reported, or ACLs hide it"
 UNUSED_DETAIL = "the destination has a registry of its own, and the source's has no schemas yet"
 
 OF_MIRRORS = (State.COPYING, State.STOPPED, State.SOURCE_FROZEN, State.SOURCE_GONE, State.UNSELECTED)
@@ -166,8 +167,14 @@ def reported(status: StoredStatus, topics: Mapping[str, TopicInfo]) -> dict[str,
     destination contradicts that.
     """
     stored = {each.topic: each for each in status.topics}
-    without_mirror = (State.CREATING, State.MISSING, State.CONFLICT)
-    found = {name: each for name, each in stored.items() if each.state in without_mirror}
+    has_mirrors = any(each.mirror.state in MIRROR_STATES for each in topics.values())
+    unwanted = (State.UNSELECTED,) if has_mirrors else (State.UNSELECTED, State.PROMOTED)
+    found = {}
+    for name, each in stored.items():
+        if each.state in (State.CREATING, State.MISSING, State.CONFLICT):
+            found[name] = each
+        elif each.state not in unwanted:  # This stands unless the destination still has the topic.
+            found[name] = StoredTopicStatus(state=State.CREATING, detail=DELETED_DETAIL)
     for name, topic in topics.items():
         possible = (
             OF_MIRRORS if topic.mirror.state in MIRROR_STATES else (State.PROMOTED, State.SOURCE_GROWING)

@@ -11,6 +11,7 @@ from itertools import islice
 from streamkeep.mirror import codes
 from streamkeep.mirror.comparison.compare import compare
 from streamkeep.mirror.planning import (
+    DELETED_DETAIL,
     OF_MIRRORS,
     UNUSED_DETAIL,
     State,
@@ -40,7 +41,7 @@ _OF_STATES = (codes.TOPIC_MISSING, codes.TOPIC_NOT_COPIED, codes.TOPIC_STOPPED, 
 
 _GROWING = "the old source is still writable, and has records that this cluster lacks"
 _PAUSED = "an operator has paused the topic; `streamctl mirror resume` continues copying it"
-_RECOPYING = "the link has cut or emptied partitions, which lack older records until they are copied again"
+_RECOPYING = "partitions were cut, emptied or deleted, and lack older records until they are copied again"
 _RELAYED = "the source is itself a mirror, so the lag is unknown; see the status of the link into the source"
 _EXPIRING = (
     "the lag exceeds delete_retention_ms, so the link may have to empty this mirror and copy it again; back "
@@ -113,7 +114,7 @@ class MirrorStatus:
         not being copied), "stopped", or "promoted" (all its topics have been made writable).
         """
         states = {each.state for each in self.topics}
-        if states == {State.PROMOTED}:
+        if {each.state for each in self.topics if each.detail != DELETED_DETAIL} == {State.PROMOTED}:
             return "promoted"
         if not self.processes:
             return "stopped"
@@ -207,9 +208,16 @@ def _topic(
     point = state.point_of(topic)
     if point is None:
         was_cut = topic.mirror.last_cut_version > max(1, state.seed_of(topic).mirror_version)
-        return _recopying(status) if was_cut else status
+        return _recopying(status) if was_cut or _was_replaced(topic, state) else status
     skipped = status.skipped_offsets + sum(map(len, left_out(point, topic).values()))
     return _with_lag(replace(status, skipped_offsets=skipped), point, topic, now_ms)
+
+
+def _was_replaced(mirror: TopicInfo, state: LinkState) -> bool:
+    """Return whether the link's last restore point of this source topic is that of a deleted mirror."""
+    old = state.points.get(mirror.name, StoredPoint())
+    is_same_source = any(each.topic_id == mirror.mirror.peer_topic_id for each in old.point.topics)
+    return is_same_source and old.topic_id != mirror.topic_id
 
 
 def _recopying(status: MirrorTopicStatus) -> MirrorTopicStatus:

@@ -91,15 +91,18 @@ async def failover(
     async def attempt() -> Report:
         of_link = await topics_of_link(destination, link)
         mirrors, report = plans.plan_failover(plans.select_topics(link, of_link, topics))
-        if mirrors:
-            state = await stored_state(destination, link)
-            # Groups can have read the mirrors since the link last compared them.
-            compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
-            compared += await _groups_ahead(destination, mirrors, state)
-            report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))
-            report.add(await kafka_failover_findings(destination, mirrors, state))
-            promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
-            await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
+        state = await stored_state(destination, link)
+        # Groups can have read the mirrors since the link last compared them.
+        compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
+        if not mirrors:
+            lacking = (codes.TOPIC_NOT_COPIED, codes.SCHEMAS_NOT_COPIED)
+            report.add(each for each in concerning(topics, compared) if each.kind in lacking)
+            return report
+        compared += await _groups_ahead(destination, mirrors, state)
+        report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))
+        report.add(await kafka_failover_findings(destination, mirrors, state))
+        promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
+        await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report
 
     # Also retry on a stale mirror version, which a running link causes when it truncates a partition.
