@@ -171,9 +171,14 @@ def _option(*names: str, callback: Callable[..., None] = _store, **attributes: A
 
 
 class Seconds(click.FloatRange):
-    """The click parameter type for a number of seconds. Unlike FloatRange, it rejects `nan`."""
+    """The click parameter type for a number of seconds, or a duration such as `1m30s`. It rejects `nan`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and value[-1:].isalpha():  # Most commands start without this import.
+            from streamkeep_common.settings.durations import parse_duration_ms
+
+            if (duration_ms := parse_duration_ms(value)) is not None:
+                value = duration_ms / 1_000
         seconds = super().convert(value, param, ctx)
         if math.isnan(seconds):
             self.fail(f"{value!r} is not a number of seconds.", param, ctx)

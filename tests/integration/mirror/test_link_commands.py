@@ -97,7 +97,7 @@ def test_a_link_runs_with_its_roles_reports_its_status_and_ends_at_ctrl_c(region
     with running(streamctl, str(file), "--metrics-listen", "127.0.0.1:0") as link:
         url = re.search(r"http://\S+", link.stderr.readline())[0]
         status = wait_for(
-            lambda: streamctl("mirror", "status", "dr", "--max-lag", "60", "-o", "json", *there)
+            lambda: streamctl("mirror", "status", "dr", "--max-lag", "1m", "-o", "json", *there)
         )
         assert not list(faults(status.json, SHAPES["mirror status"]))
         assert not list(faults(streamctl("mirror", "list", "-o", "json", *there).json, SHAPES["mirror list"]))

@@ -180,6 +180,8 @@ def test_the_nearest_name_is_offered_only_if_it_is_near() -> None:
         (["consume", "t", "-o", "-10", "-e"], "use -O for offsets"),
         (["consume", "t", "-o", "beginning"], "use -O for offsets"),
         (["topic", "list", "--timeout", "nan"], "not a number of seconds"),
+        (["topic", "list", "--timeout", "2d"], "172800.0 is not in the range"),
+        (["topic", "list", "--timeout", "5x"], "not a valid"),
         (["topic", "list", "--timeout", "inf"], "0.1<=x<=86400"),
         (["topic", "create", "t", "--set", "retention_ms"], "NAME=VALUE"),
         (["topic", "alter", "t"], "nothing to change"),

@@ -81,7 +81,7 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
     "max_lag_s",
     type=Seconds(min=0),
     metavar="SECONDS",
-    help="Exit with 10 unless the link runs without errors and every mirror lags at most this much.",
+    help="Exit with 10 unless the link runs without errors and every mirror lags at most this: 5, 30s, 2m.",
 )
 @watch_option
 @cluster_options
