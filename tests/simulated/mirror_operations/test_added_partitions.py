@@ -102,6 +102,22 @@ async def test_a_queue_counts_the_jobs_of_a_partition_that_an_earlier_release_ad
         await regions.west.write("t", [b"job"] * 3, partition=2)
         await regions.sleep(2)
         assert (await regions.west.admin.describe_queue("q")).backlog == before + 3
+        await regions.west.admin.delete_records({("t", 2): 4})
+        await regions.sleep(2)
+        assert (await regions.west.admin.describe_queue("q")).expired >= 3
+
+
+@in_two_regions
+async def test_a_deletion_that_ends_within_the_gap_expires_no_job(regions):
+    await grown_while_the_link_was_down(regions)
+    await new_offset(regions.west)
+    await regions.west.admin.create_queue("q", "t")
+    await regions.west.admin.pause_queue("q")
+    async with QueueConsumer(regions.west.client, "t", queue="q"):
+        await regions.sleep(2)
+        await regions.west.admin.delete_records({("t", 2): 4})
+        await regions.sleep(2)
+        assert (await regions.west.admin.describe_queue("q")).expired == 0
 
 
 @pytest.mark.parametrize("refusal", [errors.DiskFullError, errors.DiskStalledError])

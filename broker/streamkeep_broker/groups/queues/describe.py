@@ -8,7 +8,7 @@ from heapq import nlargest
 from itertools import islice
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
-from streamkeep_broker.groups.queues.state import END, WAITING
+from streamkeep_broker.groups.queues.state import WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, UnfinishedRecord
@@ -53,11 +53,7 @@ def _backlog(queue: HostedQueue, partition: int) -> int:
     start = queue.cursor(partition).offset
     if partition == DEAD_LETTERS:
         return queue.dispatcher.letters.count(start, queue.state.header.redrive_offset)
-    end = queue.reader.sources[partition].high_watermark
-    first, stop = queue.dispatcher.gaps.get(partition, (0, 0))
-    if first == 0 and end < stop < END:  # Release 0.2.0 left no gap in an added partition.
-        return max(0, end - start)
-    return queue.dispatcher.count_between(partition, start, end)
+    return queue.dispatcher.count_between(partition, start, queue.reader.sources[partition].high_watermark)
 
 
 def _undecided(queue: HostedQueue, partition: int) -> int:

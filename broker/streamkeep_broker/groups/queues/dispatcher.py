@@ -19,7 +19,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple, Protocol
 
@@ -146,6 +146,8 @@ class Dispatcher:
         self.blocked_count = 0
         self.gaps: Mapping[int, tuple[int, int]] = {}
         """The start and end of the offsets that a failover has left unused, by partition."""
+        self.end_of_log: Callable[[int], int] = lambda _: 0
+        """Returns an offset that a partition's log is known to have reached."""
         self._skips: dict[int, tuple[int, int]] = {}
         """The read position before and after each partition's latest reset."""
         self._orders_by_key = definition.orders_by_key
@@ -191,6 +193,8 @@ class Dispatcher:
     def count_between(self, partition: int, start: int, end: int) -> int:
         """Return the number of offsets from `start` up to `end` that can stand for jobs."""
         first, stop = self.gaps.get(partition, (0, 0))
+        if first == 0 and end < stop < END and self.end_of_log(partition) < stop:
+            stop = 0  # Release 0.2.0 left no gap in an added partition.
         return max(0, end - start) - max(0, min(end, stop) - max(start, first))
 
     def leased_to(self, member_id: str) -> int:

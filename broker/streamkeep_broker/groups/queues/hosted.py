@@ -382,9 +382,13 @@ class HostedQueue:
         topic_ids = dict.fromkeys(range(0 if topic is None else len(topic.partitions)), header.topic_id)
         if header.dead_letters_id:
             topic_ids[DEAD_LETTERS] = header.dead_letters_id
-        self.dispatcher.gaps = _failover_gaps(topic)
+        self.dispatcher.gaps, self.dispatcher.end_of_log = _failover_gaps(topic), self._end_of_log
         self.reader.reads_ahead = bool(self.links)
         self.reader.follow(topic_ids)
+
+    def _end_of_log(self, partition: int) -> int:
+        source = self.reader.sources.get(partition)
+        return 0 if source is None else source.high_watermark
 
     def _topic_deleted(self) -> None:
         ends = {partition: source.high_watermark for partition, source in self.reader.sources.items()}
