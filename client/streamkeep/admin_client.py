@@ -94,7 +94,7 @@ class Admin(TierAdmin):
         link: LinkConfig,
         *,
         topics: Collection[str] = (),
-        keep_ahead: bool = True,
+        keep_ahead: bool = False,
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
@@ -104,8 +104,9 @@ class Admin(TierAdmin):
         Raises MirrorOperationError if mirroring lags or a consumer group is still active on the source
         cluster. An interrupted call can be repeated. `progress` is called with a message for each step.
 
-        A group that has read further in the mirrors than in the source keeps those offsets, with the warning
-        `group-ahead`. `keep_ahead=False` refuses the switchover instead, unless the group has members here.
+        It also refuses if a group without members here has read further in the mirrors than in the source,
+        and so would skip records. With `keep_ahead`, the group keeps those offsets. That and a dry run only
+        give the warning `group-ahead`.
         """
         from streamkeep.mirror.link import open_kafka
         from streamkeep.mirror.operations.switchover import switchover

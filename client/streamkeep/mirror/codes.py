@@ -117,9 +117,9 @@ FINDINGS_OMITTED = _warning("findings-omitted", "the link has stored only some f
 GROUP_DIFFERS = _error("group-differs", "group {group} does not have the source's offsets in {partitions}")
 GROUP_AHEAD = _warning(
     "group-ahead",
-    "group {group} has read further in the mirrors than in the source, and would skip {ranges}; use "
-    "`streamctl group reset` unless it has processed them",
-    "Reset it in the destination, or add --keep-ahead if it has processed them there.",
+    "group {group} has read further in the mirrors than in the source, and would skip {ranges}; unless it "
+    "has processed them, run `streamctl group reset {name} {reset}` in the destination",
+    "Reset it, or add --keep-ahead (in Python, keep_ahead=True) if it has processed them there.",
 )
 GROUP_BLOCKED = _warning(
     "group-blocked",
@@ -282,6 +282,9 @@ RECORDS_EXPIRED = _warning(
     "records-expired",
     "up to {count} records of {partitions} are lost and cannot be saved: {live} never got them, and "
     "retention or a deletion has removed them since",
+)
+RECORDS_PURGED = _notice(
+    "records-purged", "Streams has processed and deleted {ranges}, and derives them from its input again"
 )
 RECORDS_COMPACTED = _warning(
     "records-compacted",

@@ -150,6 +150,8 @@ async def test_a_switchover_that_shows_no_plan_lets_no_group_skip_records_unaske
         await source.alter_group_offsets("billing", {("ahead", 0): 1})
         await caught_up(config)
         await admin.alter_group_offsets("billing", {("ahead", 0): 5})
+        with pytest.raises(errors.StreamkeepError, match="group reset billing ahead:0 --to-offset 1"):
+            await admin.switchover(config)
         words = "mirror", "switchover", file, "--yes"
         with streamctl.start(*words, stderr=subprocess.PIPE, text=True) as process:
             _, said = await asyncio.to_thread(process.communicate, timeout=TIMEOUT_S)

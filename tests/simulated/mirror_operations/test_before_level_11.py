@@ -42,7 +42,8 @@ def test_the_link_follows_a_reset_but_keeps_a_commit_in_the_mirror_even_after_a_
         assert [await after(*each) for each in steps] == [4, 0, 5, 5, 7, 9]
         await regions.stop_link(link)
         await regions.run_link(config)
-        (warning,) = (await regions.operate(operation, config)).warnings
+        options = {"keep_ahead": True} if operation is switchover else {}
+        (warning,) = (await regions.operate(operation, config, **options)).warnings
         assert warning.startswith("group g has read further") and await west.offset("t") == 9
 
     story()
@@ -58,7 +59,8 @@ async def test_a_group_that_the_link_has_never_copied_is_kept_or_named(regions):
     await west.admin.alter_group_offsets("set", {("t", 0): 5})
     for group in ("reader", "set"):
         await east.admin.alter_group_offsets(group, {("t", 0): 1})
-    assert said(await regions.operate(switchover, config)) == ["group-ahead t 0 reader", "group-rewound set"]
+    report = await regions.operate(switchover, config, keep_ahead=True)
+    assert said(report) == ["group-ahead t 0 reader", "group-rewound set"]
     assert [await west.offset("t", each) for each in ("reader", "set")] == [10, 1]
 
 

@@ -171,7 +171,7 @@ async def test_a_warning_about_the_demotion_of_the_source_is_reported_once_despi
 
 
 @pytest.mark.parametrize("partition", [0, 1], ids=["read in the source", "not yet read there"])
-def test_a_stopped_group_that_would_skip_records_can_refuse_it_before_any_change(partition):
+def test_a_stopped_group_that_would_skip_records_refuses_it_before_any_change(partition):
     @in_two_regions
     async def story(regions):
         (config, _), east, west = await mirrored(regions), regions.east, regions.west
@@ -180,13 +180,18 @@ def test_a_stopped_group_that_would_skip_records_can_refuse_it_before_any_change
         await west.admin.alter_group_offsets("g", {("t", partition): 5})
         ahead = [("group-ahead", partition, range(1 - partition, 5))]
         with pytest.raises(MirrorOperationError, match="group g has read further") as refusal:
-            await regions.operate(switchover, config, keep_ahead=False)
+            await regions.operate(switchover, config)
         assert (await east.admin.describe_topic("t")).mirror.version == 0
-        for found in (refusal.value, await regions.operate(fail_over, config, dry_run=True)):
+        plans = [await regions.operate(each, config, dry_run=True) for each in (switchover, fail_over)]
+        for found in (refusal.value, *plans):
             assert [(it.code, it.partition, it.offsets) for it in found.details] == ahead
+            assert (
+                f"`streamctl group reset g t:{partition} --to-offset {1 - partition}`"
+                in found.details[0].text
+            )
         async with Consumer(west.client, group="g", idle_timeout_ms=500) as moved:
             await moved.subscribe("t")
             _ = [each async for each in moved]
-            assert (await regions.operate(switchover, config, keep_ahead=False)).topics == ["t"]
+            assert (await regions.operate(switchover, config)).topics == ["t"]
 
     story()

@@ -33,6 +33,21 @@ async def test_a_failback_counts_the_records_that_were_deleted_before_it_could_s
 
 
 @in_two_regions
+async def test_a_failback_counts_no_loss_in_the_repartition_topics_of_a_streams_application(regions):
+    east, topics = regions.east, ("app.about", "app.step.keyed", "app.step.state", "apple.keyed")
+    for topic in topics:
+        await east.admin.create_topic(topic, partitions=1)
+    await regions.stop_link(await regions.run_link(config := regions.config(*topics)))
+    await regions.operate(fail_over, config)
+    for topic in topics[1:]:
+        await east.write(topic, [b"processed"])
+        await east.admin.delete_records({(topic, 0): 1})
+    report = await regions.operate(failback, config)
+    assert said(report) == ["records-expired app.step.state 0", "records-expired apple.keyed 0"]
+    assert [each.topic for each in report.details if each.code == "records-purged"] == ["app.step.keyed"]
+
+
+@in_two_regions
 async def test_no_failover_reuses_the_offsets_of_an_earlier_one(regions):
     config, link = await mirrored(regions)
     await regions.stop_link(link)

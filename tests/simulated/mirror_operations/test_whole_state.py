@@ -28,7 +28,7 @@ async def test_the_link_follows_a_reset_but_never_rewinds_a_group_that_has_commi
     await east.write("t", [b"more"] * 10)
     steps = ((east, 0), (west, 5), (east, 3), (east, 7), (east, 2))
     assert [await after(*each) for each in steps] == [0, 5, 5, 7, 7]
-    await regions.operate(switchover, config)
+    await regions.operate(switchover, config, keep_ahead=True)
     assert await after(west, 1) == 1
     await regions.run_link(config.reversed())
     await regions.sleep(FOLLOWS_S)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from streamkeep.mirror import codes, planning
@@ -165,8 +166,7 @@ def of_groups(
             continue
         named.add(group)
         if is_ahead := found is not None and found > high:
-            skipped = range(newest[key], found or 0)
-            yield codes.GROUP_AHEAD(group=group, topic=topic, partition=number, offsets=skipped)
+            yield _ahead(group, topic, number, range(newest[key], found or 0))
         if not (is_ahead and key in followed):
             kind = codes.GROUP_BLOCKED if group in groups.active else codes.GROUP_DIFFERS
             repeated = None if found is None or is_ahead else range(found, newest[key])
@@ -177,12 +177,19 @@ def of_groups(
         group, (topic, number) = key
         if (group, topic) in read and key[1] in starts:  # It has yet to read this partition in the source.
             if skipped := range(starts[key[1]].log_start_offset, groups.offsets[key]):
-                yield codes.GROUP_AHEAD(group=group, topic=topic, partition=number, offsets=skipped)
+                yield _ahead(group, topic, number, skipped)
         elif topic in compared and group not in latest.unread_groups:
             yield codes.GROUP_LEFTOVER(group=group, topic=topic, partition=number)
     yield from _of_queues(due, latest, groups)
     yield from (codes.GROUP_ACTIVE(group=each) for each in sorted(set(groups.active) - named))
     yield from (codes.GROUP_UNREAD(group=name, why=why) for name, why in sorted(latest.unread_groups.items()))
+
+
+def _ahead(group: str, topic: str, number: int, skipped: range) -> Finding:
+    reset = f"{topic}:{number} --to-offset {skipped.start}"
+    return codes.GROUP_AHEAD(
+        group=group, topic=topic, partition=number, offsets=skipped, name=shlex.quote(group), reset=reset
+    )
 
 
 def _of_queues(due: RestorePoint, latest: RestorePoint, groups: Groups) -> Iterator[Finding]:

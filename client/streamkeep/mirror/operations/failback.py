@@ -41,7 +41,12 @@ from streamkeep.mirror.operations.steps import (
     silently,
     stored_state,
 )
-from streamkeep.mirror.operations.truncation import DemotionPlan, Divergence, plan_demotion
+from streamkeep.mirror.operations.truncation import (
+    DemotionPlan,
+    Divergence,
+    allowing_for_streams,
+    plan_demotion,
+)
 from streamkeep.mirror.planning import acls_of_link
 from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
 from streamkeep.mirror.progress.points import partitions_in
@@ -172,7 +177,8 @@ class Demotion:
         found = await self._read_divergences(*states)
         planned = {each: plan_demotion(divergence) for each, divergence in found.items()}
         self._report.partitions = [each.change for each in planned.values()]
-        self._report.add(each for plan in planned.values() for each in plan.findings)
+        findings = (each for plan in planned.values() for each in plan.findings)
+        self._report.add(allowing_for_streams(findings, self._promoted))
         if dry_run:
             await self._rewind_groups(planned, dry_run=True)
             return

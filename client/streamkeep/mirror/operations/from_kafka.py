@@ -41,7 +41,7 @@ async def switchover_from_kafka(
     destination: Client,
     *,
     topics: Collection[str] = (),
-    keep_ahead: bool = True,
+    keep_ahead: bool = False,
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
@@ -65,7 +65,7 @@ async def switchover_from_kafka(
         if not dry_run:
             await resume_copying(destination, mirrors)
         promotion = Promotion(
-            destination, config.name, report, keep_all=True, is_exact=True, keep_ahead=keep_ahead
+            destination, config.name, report, keep_all=True, is_exact=True, keep_ahead=keep_ahead or dry_run
         )
         await _move(survey, source, promotion, report, dry_run=dry_run, progress=progress)
     return report

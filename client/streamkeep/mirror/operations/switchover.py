@@ -58,7 +58,7 @@ async def switchover(
     destination: Client,
     *,
     topics: Collection[str] = (),
-    keep_ahead: bool = True,
+    keep_ahead: bool = False,
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
@@ -84,7 +84,7 @@ async def switchover(
                 StoredPoints(destination, config.name) as stored,
             ):
                 survey = Survey(config, reading, destination, stored, topics)
-                move = _Move(survey, source, report, progress, keep_ahead=keep_ahead)
+                move = _Move(survey, source, report, progress, keep_ahead=keep_ahead or dry_run)
                 await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
         if promoted := [each for each in moving if not dry_run or each not in mirrors]:
             await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 from typing import NamedTuple
 
 from streamkeep.mirror import codes
@@ -134,6 +135,18 @@ def _of_demotion(found: Divergence, kept: int, expired: range, *, was_compacted:
     }
     live = "the source" if found.is_undone else "the destination"
     return (kind(topic=topic, partition=number, offsets=it, live=live) for kind, it in ranges.items() if it)
+
+
+def allowing_for_streams(findings: Iterable[Finding], topics: Collection[str]) -> Iterator[Finding]:
+    """Yield the findings, with no loss in the repartition topics of the Streams applications in `topics`."""
+    applications = tuple(each.removesuffix("about") for each in topics if each.endswith(".about"))
+    for each in findings:
+        is_derived = each.topic and each.topic.startswith(applications) and each.topic.endswith(".keyed")
+        yield (
+            replace(each, kind=codes.RECORDS_PURGED)
+            if is_derived and each.kind is codes.RECORDS_EXPIRED
+            else each
+        )
 
 
 def _may_compact(found: Divergence) -> bool:

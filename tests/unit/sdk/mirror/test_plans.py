@@ -128,7 +128,12 @@ def recalled(stored):
 
 
 def test_stored_findings_come_back_unless_their_topic_is_no_mirror_and_admit_omissions():
-    many = [codes.GROUP_AHEAD(group="g", topic="t", partition=it, offsets=range(3)) for it in range(99)]
+    many = [
+        codes.GROUP_AHEAD(
+            name="g", reset="t:0 --to-offset 0", group="g", topic="t", partition=it, offsets=range(3)
+        )
+        for it in range(99)
+    ]
     found = recalled(to_stored([*many, codes.TIER_ENDS(topic="promoted")]))
     assert found == [*many[:MAX_OF_A_KIND], codes.FINDINGS_OMITTED(item="group-ahead")]
 
