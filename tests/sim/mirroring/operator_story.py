@@ -3,9 +3,11 @@ status, drill, plan and report. The steps follow each other; `story.py` has the 
 """
 
 import asyncio
+from collections import Counter
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
+from unittest.mock import patch
 
 from streamkeep import Acl, Consumer, Producer, QueueConsumer
 from streamkeep.mirror.catalog import with_retries
@@ -14,6 +16,7 @@ from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
+from streamkeep.mirror.operations.truncation import plan_demotion
 from tests.sim.mirroring import oracle
 from tests.sim.mirroring.oracle import EVENTS, GROUP, JOBS, ORDERS, QUEUE, TABLE, Write, look, warns
 from tests.sim.mirroring.story import shortened
@@ -134,6 +137,10 @@ class Operator:
     def now_s(self):
         return self.live.client.clock.now_ms() / 1_000
 
+    @property
+    def has_group_moved(self):
+        return self.oracle.moved_offset is not None
+
     async def play(self):
         for topic, settings in SETTINGS.items():
             await self.live.admin.create_topic(topic, partitions=1, settings=settings)
@@ -191,10 +198,13 @@ class Operator:
             self.note("drill passed")
 
     async def command(self, operation, config, **options):
-        plan = await self.regions.operate(operation, config, dry_run=True, **options)
-        report = await self.regions.operate(operation, config, **options)
+        with patch("streamkeep.mirror.operations.failback.plan_demotion", wraps=plan_demotion) as deciding:
+            plan = await self.regions.operate(operation, config, dry_run=True, **options)
+            report = await self.regions.operate(operation, config, **options)
+        ends = {(it.args[0].partition, it.args[0].old_compacted_end) for it in deciding.call_args_list}
+        compacted = [partition for partition, count in Counter(at for at, _ in ends).items() if count > 1]
         self.note("report", f"{operation.__name__} {report.warnings}")
-        oracle.check_plan(plan, report)
+        oracle.check_plan(plan, report, compacted)
         return report
 
     async def must_refuse(self, operation, config):
@@ -221,7 +231,7 @@ class Operator:
     async def switch_over(self):
         if self.rng.random() < 0.4:
             await self.meet_a_busy_group()
-        await self.command(switchover, self.config)
+        await self.command(switchover, self.config, keep_ahead=self.has_group_moved)
         await self.finish_switchover()
 
     async def finish_switchover(self):
@@ -340,13 +350,15 @@ class Operator:
     async def interrupt_a_switchover(self):
         step = self.rng.choice(("making the destination", "turning the source"))
         with suppress(Stopped):
-            await self.regions.operate(switchover, self.config, progress=stop_at(step))
+            await self.regions.operate(
+                switchover, self.config, keep_ahead=self.has_group_moved, progress=stop_at(step)
+            )
         if step.startswith("making"):
             await asyncio.sleep(3)
             await self.check_status()
             self.note("frozen source seen")
         if self.rng.random() < 0.4:
-            await self.regions.operate(switchover, self.config)
+            await self.regions.operate(switchover, self.config, keep_ahead=self.has_group_moved)
             await self.finish_switchover()
             return
         await self.regions.operate(

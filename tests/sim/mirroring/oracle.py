@@ -3,6 +3,7 @@
 It uses only what clients were told and what they can read, and none of the link's state. Values are unique.
 """
 
+import re
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -186,14 +187,24 @@ class Oracle:
             require(not missing or is_admitted or is_compacted, TRUE_VERDICT, f"{missing} were not saved")
 
 
-def check_plan(plan, report):
-    """Check that a command has no warning that its plan lacked, whatever the offsets. A plan that says that
-    compaction may pass a cut has announced what follows if it does.
+def check_plan(plan, report, compacted=()):
+    """Check that a command has no warning that its plan lacked, whatever the numbers in it.
+
+    Compaction has advanced in the partitions `compacted` since the plan. If that said that it may pass the
+    cut there, it has announced what follows.
     """
-    planned, given = (
-        {subject_of(each) for each in one.details if each.severity != "notice"} for one in (plan, report)
-    )
-    for code, *subject in list(planned):
-        if code == "recopy-possible":
-            planned |= {("recopy", *subject), ("records-compacted", *subject)}
-    require(given <= planned, PLANNED, f"the plan lacked {given - planned}")
+    planned, given = _warnings_of(plan), _warnings_of(report)
+    risked = {(it.topic, it.partition) for it in plan.details if it.code == "recopy-possible"}
+    announced = {
+        (code, *at) for code in ("recopy", "records-compacted") for at in risked.intersection(compacted)
+    }
+    lacked = {each for each in given - planned if each[:3] not in announced}
+    require(not lacked, PLANNED, f"the plan lacked {lacked}")
+
+
+def _warnings_of(report):
+    return {
+        (*subject_of(each), each.severity, re.sub(r"\d[\d,]*", "", each.text))
+        for each in report.details
+        if each.severity != "notice"
+    }
