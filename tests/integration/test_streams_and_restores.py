@@ -81,9 +81,18 @@ def test_it_stops_after_a_restore_of_only_some_of_its_topics(tally, restored, wh
         tally.click()
 
 
-def test_it_resumes_from_a_backup_of_all_its_topics(tally):
-    assert tally.restore("", ".out", ".n.state", ".offsets", ".about") == {"application-whole"}
+@pytest.mark.parametrize(("tally", "keyed"), [(False, []), (True, [".n.keyed"])], indirect=["tally"])
+def test_it_resumes_from_a_backup_of_all_its_topics(tally, keyed):
+    assert tally.restore("", ".out", ".n.state", ".offsets", ".about", *keyed) == {"application-whole"}
     assert [tally.click(1), tally.click(1)] == [11, 12]
+
+
+@pytest.mark.parametrize("tally", [True], indirect=True)
+def test_it_stops_after_a_restore_of_all_but_its_repartition_topic(tally):
+    tally.restore("", ".out", ".n.state", ".offsets", ".about")
+    tally.admin.delete_groups([tally.name]).values_or_raise()
+    with pytest.raises(StateError, match="has lost the unread records"):
+        tally.click(1)
 
 
 def test_it_stops_if_its_state_was_deleted_but_not_if_it_was_reset(tally):
@@ -104,6 +113,7 @@ def test_it_stops_if_its_state_was_deleted_but_not_if_it_was_reset(tally):
         tally.click(1)
 
 
+@pytest.mark.parametrize("tally", [False, True], indirect=True)
 def test_it_follows_a_deliberate_reset_of_its_offsets(tally):
     tally.admin.alter_group_offsets(tally.name, {(tally.name, 0): 15})
     assert [tally.click(1), tally.click(1)] == [26, 27]

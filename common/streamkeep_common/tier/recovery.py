@@ -33,8 +33,8 @@ HELD: Final = f"since its recovery, the cluster does not use the bucket, and tie
 
 _IF_COPIED: Final = (
     "If the brokers' directories are from an earlier copy, adopting leaves groups and compacted topics as "
-    "they were then: consumers repeat their work, and a Streams application with a repartition topic can "
-    "count records twice or miss them, so start it over with `streamctl streams reset`"
+    "they were then: consumers repeat their work, and a Streams application with a repartition topic may "
+    "stop until you run `streamctl streams reset`"
 )
 UNDECIDED: Final = Kind(
     "bucket-undecided",

@@ -191,7 +191,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current.added)
     await deployment.check_members(client.clock)
     await _create_missing(admin, layout, await _written_topics(admin, layout) | others, existing)
-    current.added.update({} if stored is None else await _added_changelogs(client, graph, stored))
+    current.added.update({} if stored is None else await _added_topics(client, graph, stored))
     if current != stored:
         await registry.record(current)
     await retention.load(admin, sorted(written))
@@ -215,9 +215,10 @@ async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph
         )
 
 
-async def _added_changelogs(client: Client, graph: Graph, stored: About) -> dict[str, str]:
+async def _added_topics(client: Client, graph: Graph, stored: About) -> dict[str, str]:
     added = {}
-    for name in (it.topic for it in graph.steps if it.role in STATEFUL and it.topic not in stored.internal):
+    internal = (it.topic for it in graph.steps if it.role in STATEFUL | {Role.RECEIVE})
+    for name in (it for it in internal if it not in stored.internal):
         topic = await client.metadata.topic(name, timeout_s=client.request_timeout_s)
         added[name] = state_marks.identity(topic.origin_id)
     return added

@@ -28,10 +28,16 @@ def offsets_topic(app: str) -> str:
     return f"{app}.offsets"
 
 
-class _Copy(msgspec.Struct):
+Sent = dict[str, tuple[str, dict[int, int]]]
+"""The identity of each repartition topic, and the ends of its partitions."""
+
+
+class Copy(msgspec.Struct, omit_defaults=True):
     topic_id: bytes
     offset: int
     metadata: str
+    sent: Sent | None = None
+    """One copy of each commit has its marks, and the others have none. Earlier releases leave this out."""
 
 
 class OffsetCopies:
@@ -45,7 +51,7 @@ class OffsetCopies:
         self._client = client
         self._log = TopicPartition(offsets_topic(app), 0)
         self._origin_ids: dict[TopicPartition, bytes] = {}
-        self._recent: dict[bytes, bytes] | None = None
+        self._recent: dict[bytes, Copy] | None = None
         self._loading = asyncio.Lock()
 
     async def fill(
@@ -63,45 +69,46 @@ class OffsetCopies:
         missing = committed.keys() - found.keys()
         return found | await self.read(missing) if missing else found
 
-    def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Write:
-        copies = (_Copy(self._origin_ids[each], at.offset, at.metadata) for each, at in offsets.items())
+    def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset], sent: Sent | None = None) -> Write:
+        copies = [Copy(self._origin_ids[each], at.offset, at.metadata, {}) for each, at in offsets.items()]
+        copies[0].sent = sent or {}
         values = list(map(msgspec.json.encode, copies))
-        return Write(self._log.topic, list(map(_key, offsets)), values, partition=self._log.partition)
+        return Write(self._log.topic, list(map(copy_key, offsets)), values, partition=self._log.partition)
 
-    async def read(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
-        """Return the copies of these offsets, for which `fill` has been called."""
-        return self._decode(await load(self._client, self._log), partitions)
+    async def read(
+        self, partitions: Iterable[TopicPartition], *, wait: bool = True
+    ) -> dict[TopicPartition, CommittedOffset]:
+        """Return the copies of these offsets, for which `fill` has been called. `wait` is as in `all`."""
+        copies = await self.all(wait=wait)
+        return {
+            each: CommittedOffset(copy.offset, copy.metadata)
+            for each in partitions
+            if (copy := copies.get(copy_key(each))) and copy.topic_id == self._origin_ids[each]
+        }
 
-    async def glance(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
-        """Like `read`, but the copies may be old: it waits for nothing, and reads once until `expire`."""
+    async def all(self, *, wait: bool) -> Mapping[bytes, Copy]:
+        """Return all copies by key. Without `wait` they may be old: the call then waits for no transaction,
+        and reads only once until `expire`."""
+        if wait:
+            return await self._load(wait=True)
         async with self._loading:
             if self._recent is None:
-                self._recent = await load(self._client, self._log, wait=False)
-            return self._decode(self._recent, partitions)
+                self._recent = await self._load(wait=False)
+            return self._recent
 
     def expire(self) -> None:
         self._recent = None
 
-    def _decode(
-        self, rows: Mapping[bytes, bytes], partitions: Iterable[TopicPartition]
-    ) -> dict[TopicPartition, CommittedOffset]:
+    async def _load(self, *, wait: bool) -> dict[bytes, Copy]:
+        rows = await load(self._client, self._log, wait=wait)
         try:
-            copies = {
-                each: msgspec.json.decode(rows[_key(each)], type=_Copy)
-                for each in partitions
-                if _key(each) in rows
-            }
+            return {key: msgspec.json.decode(value, type=Copy) for key, value in rows.items()}
         except msgspec.DecodeError as error:
             raise StateError(
                 f"topic '{self._log.topic}' cannot be read: {error}",
                 advice="Only the application may write this topic. Start over: streamctl streams reset",
             ) from error
-        return {
-            each: CommittedOffset(copy.offset, copy.metadata)
-            for each, copy in copies.items()
-            if copy.topic_id == self._origin_ids[each]
-        }
 
 
-def _key(partition: TopicPartition) -> bytes:
+def copy_key(partition: TopicPartition) -> bytes:
     return str(partition).encode()

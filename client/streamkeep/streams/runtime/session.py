@@ -12,7 +12,7 @@ from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends
-from streamkeep.producer.delivery import Deliveries
+from streamkeep.producer.delivery import UNKNOWN_OFFSET, Deliveries
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.state.store import Backend
@@ -23,6 +23,7 @@ from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import restore
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep.streams.runtime.polling import join
+from streamkeep.streams.runtime.repartition_marks import RepartitionMarks
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copies, separation_error
 from streamkeep.topic_partition import TopicPartition
@@ -87,7 +88,7 @@ class Session:
         self._copies = OffsetCopies(client, options.name)
         self._unacknowledged: list[Deliveries] = []
         self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
-        self._repartition_topics = {step.topic for step in steps if step.role is Role.RECEIVE}
+        self._repartitions = RepartitionMarks(client, deployment, self._copies)
         self._consumed: dict[TopicPartition, int] = {}
         self._resources = AsyncExitStack()
         self._advertised_as = ""
@@ -140,6 +141,7 @@ class Session:
         offsets = await self._copies.fill(committed)
         ends = await confirmed_ends(self.client, spec.changelogs)
         await self._check_belongs(spec, committed, offsets, ends)
+        await self._repartitions.begin()
         with ExitStack() as opened:
             backends = {}
             for each, end in ends.items():
@@ -160,7 +162,9 @@ class Session:
                 self.member.start_at(each, start.offset)
             opened.pop_all()
         by_topic = {each.topic: backend for each, backend in backends.items()}
-        return Restored(by_topic, offsets, is_committed=all(committed.values()))
+        # Even an idle task must replace marks that an earlier release left out or an operator overruled.
+        is_committed = all(committed.values()) and not self._repartitions.topics
+        return Restored(by_topic, offsets, is_committed)
 
     async def _check_belongs(
         self,
@@ -174,7 +178,7 @@ class Session:
             return
         why = await self._marks.begin(spec, offsets, ends)
         own = {each: at for each, at in committed.items() if at is not None}
-        if own and differs_from_copies(own, await self._copies.glance(own)):
+        if own and differs_from_copies(own, await self._copies.read(own, wait=False)):
             why = differs_from_copies(own, await self._copies.read(own)) or why
         # If the offsets have moved, another process has the task, and the group fences this one.
         if why and await self.member.committed(spec.inputs) == committed:
@@ -206,21 +210,34 @@ class Session:
             with _raising_cause_of_abort():
                 state = [await self._send(self._transactional, change.as_write()) for change in commit.state]
                 others = [await self._send(self._transactional, write) for write in commit.writes]
-                for sent in state:
-                    await sent
-                ends = [(await sent[-1]).offset + 1 for sent in state]
+                ends = [await self._end_of(sent) for sent in state]
                 written = {change.changelog: end for change, end in zip(commit.state, ends, strict=True)}
+                repartitioned = {
+                    TopicPartition(write.topic, write.partition): await self._end_of(sent)
+                    for write, sent in zip(commit.writes, others, strict=True)
+                    if write.topic in self._repartitions.topics and write.partition is not None
+                }
+                marks = await self._repartitions.marks(repartitioned)
                 offsets = (
                     commit.offsets if self._marks is None else self._marks.marked(commit.offsets, written)
                 )
                 transaction.commit_offsets(self._consumer, offsets)
-                others.append(await self._send(self._transactional, self._copies.as_write(offsets)))
+                others.append(await self._send(self._transactional, self._copies.as_write(offsets, marks)))
                 for sent in others:
                     await sent
         self._consumed |= {
-            each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartition_topics
+            each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartitions.topics
         }
         return [0] * len(state) if self.environment.options.store == "memory" else ends
+
+    async def _end_of(self, sent: Deliveries) -> int:
+        """Wait for records of one partition to be acknowledged, and return an offset after them."""
+        await sent
+        last = await sent[-1]
+        if last.offset != UNKNOWN_OFFSET:
+            return last.offset + 1
+        partition = TopicPartition(last.topic, last.partition)
+        return (await confirmed_ends(self.client, [partition]))[partition]
 
     async def _send(self, producer: Producer, write: Write) -> Deliveries:
         await self.deployment.chosen_topics.ensure(write.topic)

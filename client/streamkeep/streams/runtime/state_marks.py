@@ -3,7 +3,7 @@
 One transaction commits both, but a restore or a failover of some of its topics can separate them. So each
 offset's metadata marks where the task's changelogs ended, and `<app>.offsets` has a copy of the offset, which
 speaks for the tasks beyond a repartition topic. An offset that an operator has set has no metadata, and is
-taken as it is.
+taken as it is. `repartition_marks.py` checks the records that are in flight between tasks.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from streamkeep_common.errors import UnknownGroupError
 from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
-_UNKNOWN = -1
 
 
 class _Metadata(msgspec.Struct):
@@ -65,19 +64,18 @@ class StateMarks:
         if marked_id != own_id:
             is_reset = self._added.get(changelog.topic) == own_id
             return "" if is_reset else f"{changelog.topic} is not the topic that had their state"
-        if marked_end > end or marked_end in _skipped(mirror, changelog.partition):
+        if marked_end > end or marked_end in skipped(mirror, changelog.partition):
             return f"{changelog} is older than they are, and lacks records below offset {marked_end}"
-        if marked_end < end and await _has_records(self._client, changelog, range(marked_end, end)):
+        if await has_records(self._client, changelog, range(marked_end, end)):
             return f"{changelog} is newer than they are, with records from offset {marked_end} on"
         return ""
 
     def marked(self, offsets: Offsets, written: Mapping[TopicPartition, int]) -> Offsets:
-        """Return the offsets to commit with state changes that end at `written`, where 0 is unknown."""
-        self._marks |= {each: (self._marks[each][0], end or _UNKNOWN) for each, end in written.items()}
+        """Return the offsets to commit with state changes that end at `written`."""
+        self._marks |= {each: (self._marks[each][0], end) for each, end in written.items()}
         result = {}
         for each, at in offsets.items():
-            marks = ((it, self._marks[it]) for it in self._changelogs[each])
-            state = {_key(it): mark for it, mark in marks if mark[1] != _UNKNOWN}
+            state = {_key(it): self._marks[it] for it in self._changelogs[each]}
             fields: dict[str, Any] = msgspec.json.decode(at.metadata) | {"state": state}
             result[each] = at._replace(metadata=msgspec.json.encode(fields).decode())
         return result
@@ -97,22 +95,35 @@ def differs_from_copies(committed: Offsets, copies: Offsets) -> str:
 def separation_error(app: str, why: str) -> StateError:
     return StateError(
         f"the offsets of application '{app}' do not belong to its state, as after a restore or a failover of "
-        f"only some of its topics: {why}",
+        f"only some of its topics, or in a copy of the cluster that has adopted its bucket: {why}",
         advice="Going on would repeat or lose results. If only the group was set back, `streamctl group "
         f"delete {app}` continues where the state is. Otherwise restore all its topics from one backup, "
-        f"start over with `streamctl streams reset {app}`, or accept the difference by setting the offsets "
-        "with `streamctl group reset`.",
+        f"start over with `streamctl streams reset {app}`, or accept the difference by setting all its "
+        "offsets with `streamctl group reset`.",
     )
 
 
 async def has_committed(admin: ClusterAdmin, app: str, topics: Iterable[str]) -> bool:
     """Return whether the group has offsets in these topics that the application itself has committed."""
-    try:
-        offsets = (await admin.list_group_offsets([app])).values_or_raise()[app]
-    except UnknownGroupError:
-        return False
     wanted = set(topics)
-    return any(each.topic in wanted and _metadata(at) is not None for each, at in offsets.items())
+    return any(each.topic in wanted and is_own(at) for each, at in (await group_offsets(admin, app)).items())
+
+
+async def group_offsets(admin: ClusterAdmin, app: str) -> Offsets:
+    try:
+        return (await admin.list_group_offsets([app])).values_or_raise()[app]
+    except UnknownGroupError:
+        return {}
+
+
+def is_own(at: CommittedOffset) -> bool:
+    """Return whether the application has committed this offset, rather than an operator."""
+    return _metadata(at) is not None
+
+
+def is_unmarked(at: CommittedOffset) -> bool:
+    """Return whether an earlier release has committed this offset."""
+    return (metadata := _metadata(at)) is not None and metadata.state is None
 
 
 def _metadata(at: CommittedOffset) -> _Metadata | None:
@@ -126,17 +137,18 @@ def _key(changelog: TopicPartition) -> str:
     return f"{crc32(changelog.topic.encode()):08x}"  # names may be long, and the metadata has only 4 KiB
 
 
-def _skipped(mirror: MirrorRecord, partition: int) -> range:
+def skipped(mirror: MirrorRecord, partition: int) -> range:
     """Return the ends that only a log can have had which the latest restore or failover has replaced."""
     kept = [each.offset for each in mirror.branches if each.partition == partition]
     resumed = [each.offset for each in mirror.promotions if each.partition == partition]
     return range(kept[0] + 1, resumed[0]) if kept and resumed else range(0)
 
 
-async def _has_records(client: Client, partition: TopicPartition, offsets: range) -> bool:
-    async with Consumer(client) as consumer:
-        first = (await consumer.beginning_offsets([partition]))[partition]
-        await consumer.assign({partition: max(offsets.start, first)})
+async def has_records(client: Client, partition: TopicPartition, offsets: range) -> bool:
+    if not offsets:
+        return False
+    async with Consumer(client, reset="earliest") as consumer:
+        await consumer.assign({partition: offsets.start})
         async with aclosing(consumer.batches(until={partition: offsets.stop})) as batches:
             async for batch in batches:
                 if len(batch):

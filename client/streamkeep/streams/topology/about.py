@@ -60,7 +60,7 @@ class About(Struct):
     """
 
     added: dict[str, str] = {}
-    """The identity of each changelog that began empty when its step was added or reset, by topic."""
+    """The identity of each internal topic that began empty when its step was added or reset, by topic."""
     dead_letters: str | None = None
 
     @property
