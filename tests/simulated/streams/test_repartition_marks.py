@@ -210,6 +210,8 @@ async def test_it_stops_if_its_repartition_topic_has_failed_over_to_an_earlier_p
     await regions.run_link(others)
     for config in (behind, others):
         await regions.operate(fail_over, config)
+    await assert_stops(regions.west, "")
+    (await regions.west.admin.delete_groups(["app"])).values_or_raise()
     await assert_stops(regions.west, "is older")
 
 
