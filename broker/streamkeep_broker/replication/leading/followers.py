@@ -9,7 +9,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Protocol
 
 from streamkeep_broker.replication.leading.isr_changes import Candidate
@@ -242,6 +242,37 @@ class Followers:
         if progress is not None:
             progress.caught_up_s = now_s
 
+    def has_subscriber_outside(self, isr: Collection[int]) -> bool:
+        """Return whether a follower outside the ISR is subscribed. No other follower can join the ISR."""
+        return not all(map(isr.__contains__, self._subscriptions))
+
+    def are_live_and_caught_up(self, isr: Collection[int], *, now_s: float, within_s: float) -> bool:
+        """Return whether every follower in the ISR is live, and was caught up in the last `within_s`."""
+        for each in isr:
+            if each != self._leader_id:
+                progress = self._progress.get(each)
+                caught_up_s = self._since_s if progress is None else progress.caught_up_s
+                if now_s - caught_up_s > within_s or not self._is_live(each):
+                    return False
+        return True
+
+    def are_live_and_at(self, isr: Collection[int], durability: Durability, end: int) -> bool:
+        """Return whether every follower in the ISR is live, and has acknowledged exactly up to `end`."""
+        for each in isr:
+            if each != self._leader_id:
+                progress = self._progress.get(each)
+                if (
+                    progress is None
+                    or progress.acknowledged_end(durability) != end
+                    or not self._is_live(each)
+                ):
+                    return False
+        return True
+
+    def _is_live(self, follower_id: int) -> bool:
+        broker = self._brokers.get(follower_id)
+        return broker is not None and not broker.fenced
+
     def candidates(self, durability: Durability) -> list[Candidate]:
         """Return the state of each follower, in replica order, for deciding which ones belong in the ISR."""
         return [self._candidate(each, durability) for each in self._directories if each != self._leader_id]
@@ -251,7 +282,7 @@ class Followers:
         broker = self._brokers.get(follower_id)
         return Candidate(
             broker_id=follower_id,
-            live=broker is not None and not broker.fenced,
+            live=self._is_live(follower_id),
             has_good_directory=broker is not None and _is_good(broker, self._directories[follower_id]),
             is_full=follower_id in self.full,
             follows=follower_id in self._subscriptions,

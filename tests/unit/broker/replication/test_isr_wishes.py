@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import random
+from unittest.mock import patch
+
+from streamkeep_broker.replication.leading.followers import Followers
 from streamkeep_broker.replication.leading.isr_changes import HOLD_S
 from tests.unit.broker.replication.led import LAG_MS, Follower, Led, Pending, image, led
 
@@ -240,3 +244,32 @@ def test_a_partition_rests_while_a_replica_is_down_but_not_while_one_is_joining_
     assert world.leadership.rest(lambda: None)
     world.follow(3)
     assert not world.leadership.rest(lambda: None)
+
+
+def wishes_in_a_random_history(seed: int) -> list[object]:
+    rng, world, followers, wishes = random.Random(seed), led(), {}, []
+    for epoch in range(2, 80):
+        number, step = rng.choice([2, 3]), rng.randrange(8)
+        if step == 0:
+            isr = rng.choice([(1,), (1, 2), (1, 3), (1, 2, 3)])
+            world.apply(image(isr=isr, partition_epoch=epoch), fenced=rng.choice([(), (), (number,)]))
+        elif step == 1:
+            followers[number] = world.follow(number, at=rng.choice([0, None]))
+        elif step == 2:
+            world.append()
+            world.flush()
+        elif step == 3 and number in followers:
+            world.leadership.remove_follower(followers.pop(number))
+        elif step == 4:
+            world.clock.now_s += rng.choice([0.1, LAG_MS / 2000, LAG_MS / 1000])
+        elif number in followers:
+            world.acknowledge(followers[number], world.log.log_end_offset)
+        wishes.append((world.wanted(), world.high_watermark, world.due))
+    return wishes
+
+
+def test_the_shortcuts_for_a_steady_isr_give_the_answers_of_the_full_rules() -> None:
+    for seed in range(30):
+        with patch.object(Followers, "has_subscriber_outside", return_value=True):
+            in_full = wishes_in_a_random_history(seed)
+        assert wishes_in_a_random_history(seed) == in_full
