@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from streamkeep_common.image import ClusterImage, check_feature_level
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.images import Images
-from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind, elections
+from streamkeep_coordinator.metadata.leadership.election_kinds import Election, ElectionKind, elections
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry
 
 MAX_NAMED = 20
@@ -68,16 +68,29 @@ class MetadataMachine:
         self._active_tasks.end(self._controller.refusal())
 
     def _report_elections(self, before: ClusterImage, entry: MetadataEntry) -> None:
-        unclean = []
+        unclean: list[Election] = []
+        returned: list[Election] = []
         for election in elections(before, self._images.committed, entry.records):
             self._on_elected(election.kind)
             if election.kind is ElectionKind.UNCLEAN:
-                unclean.append(f"{election.partition} by broker {election.leader}")
+                (returned if election.is_return else unclean).append(election)
         if unclean:
-            named = ", ".join(unclean[:MAX_NAMED]) + (" and more" if len(unclean) > MAX_NAMED else "")
             _logger.error(
                 "acknowledged records may be lost: %d partitions are led by a replica that was neither in "
                 "sync nor eligible: %s",
                 len(unclean),
-                named,
+                _named(unclean),
             )
+        if returned:
+            _logger.warning(
+                "%d partitions are led again by their only replica, whose log directory has returned; it has "
+                "every acknowledged record unless its files were damaged, deleted or replaced by an older "
+                "copy: %s",
+                len(returned),
+                _named(returned),
+            )
+
+
+def _named(found: Sequence[Election]) -> str:
+    named = ", ".join(f"{each.partition} by broker {each.leader}" for each in found[:MAX_NAMED])
+    return named + (" and more" if len(found) > MAX_NAMED else "")

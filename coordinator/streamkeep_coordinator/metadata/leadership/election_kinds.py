@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from streamkeep_common.image import ClusterImage, PartitionImage
 from streamkeep_coordinator.metadata.members import is_full, is_stalled, is_usable
-from streamkeep_coordinator.metadata.topic_settings import min_insync_replicas
+from streamkeep_coordinator.metadata.topic_settings import is_flushed, min_insync_replicas
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 
 
@@ -26,6 +26,11 @@ class Election(NamedTuple):
     partition: str
     leader: int
     kind: ElectionKind
+    is_return: bool
+    """Whether the only replica is back with the directory in which it flushed all acknowledged records.
+
+    The election still counts as unclean, because an older copy of that directory has the same id.
+    """
 
 
 class _Led(NamedTuple):
@@ -45,7 +50,7 @@ def elections(
         known = before.partition(topic_id, number)
         if known is not None and leader and leader != known.leader:
             name = f"{before.topics[topic_id].name}-{number}"
-            yield Election(name, leader, _kind(known, leader, after))
+            yield Election(name, leader, _kind(known, leader, after), _is_return(known, leader, after))
 
 
 def _kind(known: PartitionImage, leader: int, after: ClusterImage) -> ElectionKind:
@@ -56,6 +61,14 @@ def _kind(known: PartitionImage, leader: int, after: ClusterImage) -> ElectionKi
     if leader in known.isr or _is_handover(known, after):
         return ElectionKind.CLEAN
     return ElectionKind.ELIGIBLE if leader in known.elr else ElectionKind.UNCLEAN
+
+
+def _is_return(known: PartitionImage, leader: int, after: ClusterImage) -> bool:
+    # After a forced recovery or a rebuild, the metadata may not list every replica that took records.
+    if after.cluster_epoch > 1 or not known.replicas == known.last_members == (leader,):
+        return False
+    topic = after.topics[known.topic_id]
+    return is_flushed(topic) and topic.partitions[known.partition].directory_ids == known.directory_ids
 
 
 def _is_handover(known: PartitionImage, after: ClusterImage) -> bool:

@@ -148,7 +148,8 @@ class Elections(Brokers):
     def write(self, *records: MetadataRecord) -> None:
         before = self.image
         super().write(*records)
-        self.kinds = [each.kind for each in elections(before, self.image, records)]
+        self.elected = list(elections(before, self.image, records))
+        self.kinds = [each.kind for each in self.elected]
 
     def fill_disk(self, broker_id: int) -> None:
         self.register(broker_id, full_directory_ids=[directory(broker_id)])
@@ -194,3 +195,22 @@ def test_a_handover_to_a_replica_that_has_just_caught_up_is_a_clean_election(
         cluster.move([2, 3])
         cluster.propose(1, 2, 3)
     assert (cluster.partition().leader, cluster.kinds) == (2, [ElectionKind.CLEAN])
+
+
+@pytest.mark.parametrize(
+    ("replicas", "durability", "is_return"),
+    [([1], "fsync", True), ([1], "os", False), ([1, 2], "fsync", False)],
+)
+def test_only_a_sole_flushed_replica_counts_as_returning_after_a_late_mount(
+    replicas: list[int], durability: str, is_return: bool
+) -> None:
+    cluster = Elections(2)
+    cluster.topic("t", replicas, min_isr=1)
+    topic_id = cluster.partition().topic_id
+    for name, value in {"durability": durability, "unclean_leader_election": "on"}.items():
+        cluster.write(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
+    cluster.down(2)
+    for incarnation, found in enumerate([directory(1, 2), directory(1)], start=1):
+        cluster.down(1)
+        cluster.start(1, [found], incarnation=incarnation)
+    assert [(each.kind, each.is_return) for each in cluster.elected] == [(ElectionKind.UNCLEAN, is_return)]
