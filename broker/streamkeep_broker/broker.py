@@ -162,7 +162,6 @@ class Broker:
             coordinator=self.session,
             image=lambda: self.watch.image,
             open_bucket=open_bucket,
-            disk=disk,
             on_thread=WorkOnThread(disk, workers),
             clock=self._clock,
             rng=self._rng,

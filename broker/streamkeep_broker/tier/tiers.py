@@ -26,7 +26,7 @@ from streamkeep_broker.tier.uploader import Uploader
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.inventory import TierNote
-from streamkeep_common.seams import Clock, Disk
+from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError, BucketOpener
 from streamkeep_common.settings import BrokerSettings
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
@@ -52,7 +52,6 @@ class Tiers:
 
     settings: BrokerSettings
     logs: LogManager
-    disk: Disk
     coordinator: Coordinator
     image: Callable[[], ClusterImage]
     open_bucket: BucketOpener
@@ -107,7 +106,7 @@ class Tiers:
         if tier is None or tier.replica is not replica:
             topic = image.topics[log.topic_id]
             may_have_note = topic.is_tiered or may_have_lost_pointers(image, topic)
-            note = read_tier_note(self.disk, log.path) if may_have_note else None
+            note = read_tier_note(self.logs.disk, log.path) if may_have_note else None
             if not topic.is_tiered and note is None:
                 return None
             remote = RemoteLog(log, image.cluster_id, self.store, self.downloads)
@@ -188,7 +187,7 @@ class Tiers:
                     tier.log.key
                 ) is tier:
                     try:
-                        await tier.log.run(partial(write_tier_note, self.disk, tier.log.path, note))
+                        await tier.log.run(partial(write_tier_note, self.logs.disk, tier.log.path, note))
                         tier.note = note
                     except OSError as error:
                         failure = error

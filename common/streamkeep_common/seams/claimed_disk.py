@@ -10,6 +10,7 @@ import errno
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,11 +25,28 @@ def check_written(disk: Disk, path: Path, size_bytes: int = 0) -> None:
     with suppress(FileNotFoundError, NotADirectoryError):
         if disk.file_size(path) >= size_bytes:
             return
-    raise OSError(errno.ESTALE, f"{path} was deleted, moved, replaced or mounted over while in use")
+    raise _replaced(path)
+
+
+def check_same_file(disk: Disk, path: Path, file_id: tuple[int, ...]) -> None:
+    """Raise OSError unless `path` still leads to the open file with this `Disk.file_id`. Blocking."""
+    if not _is_same_file(disk, path, file_id):
+        raise _replaced(path)
+
+
+def _is_same_file(disk: Disk, path: Path, file_id: tuple[int, ...]) -> bool:
+    try:
+        return disk.file_id(path) == file_id
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def _replaced(path: Path) -> OSError:
+    return OSError(errno.ESTALE, f"{path} was deleted, moved, replaced or mounted over while in use")
 
 
 class _Claim(NamedTuple):
-    lock: DiskLock
+    has_lock: Callable[[], bool]
     has_identity: Callable[[], bool] = lambda: True
 
 
@@ -45,9 +63,16 @@ class ClaimedDisk:
 
     def lock(self, path: Path) -> DiskLock:
         lock = self._disk.lock(path)
-        claims = self._claims | {f"{path.parent}{os.sep}": _Claim(lock)}
-        self._claims = dict(sorted(claims.items(), key=lambda item: -len(item[0])))
+        self._claim(path.parent, lock.is_at_its_path)
         return lock
+
+    def share_lock(self, path: Path, file_id: tuple[int, ...]) -> None:
+        """Claim the directory of a file that the parent process has locked."""
+        self._claim(path.parent, partial(_is_same_file, self._disk, path, file_id))
+
+    def _claim(self, directory: Path, has_lock: Callable[[], bool]) -> None:
+        claims = self._claims | {f"{directory}{os.sep}": _Claim(has_lock)}
+        self._claims = dict(sorted(claims.items(), key=lambda item: -len(item[0])))
 
     def require(self, directory: Path, has_identity: Callable[[], bool]) -> None:
         """Also ask `has_identity` before a claimed directory's own entries are changed.
@@ -64,7 +89,7 @@ class ClaimedDisk:
         for root, claim in self._claims.items():
             if text.startswith(root):
                 is_in_subdirectory = text.count(os.sep, len(root)) > 1
-                if claim.lock.is_at_its_path() and (is_in_subdirectory or claim.has_identity()):
+                if claim.has_lock() and (is_in_subdirectory or claim.has_identity()):
                     return
                 raise OSError(errno.ESTALE, "the directory was moved, emptied, unmounted or mounted over")
 
@@ -108,6 +133,9 @@ class ClaimedDisk:
 
     def file_size(self, path: Path) -> int:
         return self._disk.file_size(path)
+
+    def file_id(self, path: Path) -> tuple[int, ...]:
+        return self._disk.file_id(path)
 
     def modified_ms(self, path: Path) -> int:
         return self._disk.modified_ms(path)

@@ -125,6 +125,10 @@ class Disk(Protocol):
 
     def file_size(self, path: Path) -> int: ...
 
+    def file_id(self, path: Path) -> tuple[int, ...]:
+        """Return what tells the file at `path` from any other, such as its copy, while it is kept open."""
+        ...
+
     def modified_ms(self, path: Path) -> int:
         """Return the time of the file's last write, in ms since 1970-01-01 UTC."""
         ...

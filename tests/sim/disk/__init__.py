@@ -193,6 +193,9 @@ class SimDisk:
     def file_size(self, path: Path) -> int:
         return len(self._file(path).content)
 
+    def file_id(self, path: Path) -> tuple[int, ...]:
+        return (id(self._file(path)),)
+
     def modified_ms(self, path: Path) -> int:
         return self._file(path).modified_ms
 

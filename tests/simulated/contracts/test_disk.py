@@ -186,6 +186,18 @@ def test_a_lock_knows_when_its_path_leads_to_another_file(disk: Disk, root: Path
     lock.release()
 
 
+def test_a_file_keeps_its_id_when_it_is_renamed_and_a_copy_has_another(disk: Disk, root: Path) -> None:
+    file = disk.open(root / "a", create=True)
+    file_id = disk.file_id(root / "a")
+    disk.rename(root / "a", root / "b")
+    assert disk.file_id(root / "b") == file_id
+    with pytest.raises(FileNotFoundError):
+        disk.file_id(root / "a")
+    disk.write_file(root / "b", b"")
+    assert disk.file_id(root / "b") != file_id
+    file.close()
+
+
 def test_a_read_only_disk_opens_files_without_write_access(tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(b"abc")
     file = RealDisk(read_only=True).open(tmp_path / "log")

@@ -55,6 +55,7 @@ PARTS = {
     "the segment is removed": lambda disk, log: disk.remove_file(log.segments[0].path),
     "the segment is replaced": replace_with_a_copy,
     "the journal is removed": lambda disk, _log: disk.remove_file(JOURNAL),
+    "the journal is replaced": lambda disk, _log: disk.write_file(JOURNAL, disk.read_file(JOURNAL)),
 }
 
 

@@ -3,11 +3,15 @@
 make sim WORLD=tiers SEEDS=300        make sim WORLD=tiers SEED=17 (with its trace)
 """
 
+import asyncio
+
 import pytest
 
+from streamkeep_broker.log.directories import tier_note
+from tests.sim.journal.accidents import contents, put
 from tests.sim.seeds import seeds
 from tests.sim.tiers.accidents import ACCIDENTS
-from tests.sim.tiers.scenes import SCENES, play
+from tests.sim.tiers.scenes import SCENES, T, offloaded, play
 from tests.sim.tiers.story import run_seed
 
 
@@ -18,4 +22,21 @@ def test_a_tiered_topic_stays_one_log_under_faults(seed):
 
 @pytest.mark.parametrize("scene", SCENES + ACCIDENTS)
 def test_that(scene):
+    play(scene)
+
+
+def test_no_note_is_written_into_a_copy_that_has_replaced_the_log_directory():
+    async def scene(world):
+        await offloaded(world)
+        host, path = world.cluster.brokers[world.leader(T)], world.log(world.leader(T), T).path
+        await asyncio.sleep(2)
+        host.disk.remove_file(path / tier_note.NAME)
+        copy = contents(host.disk, path.parent)
+        host.disk.remove_tree(path.parent)
+        put(host.disk, path.parent, copy)
+        for tier in host.machine.component.tiers:
+            tier.note = None  # so that it is due
+        await asyncio.sleep(3)
+        assert contents(host.disk, path.parent) == copy
+
     play(scene)

@@ -172,6 +172,7 @@ class FaultyDisk:
         self.read_file = real.read_file
         self.exists = real.exists
         self.file_size = real.file_size
+        self.file_id = real.file_id
         self.modified_ms = real.modified_ms
         self.list_directory = real.list_directory
         self.rename = real.rename

@@ -10,10 +10,12 @@ import json
 import os
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
-from streamkeep_broker.log.background.tasks import carry_out
+from streamkeep_broker.log.background.tasks import LOCK, carry_out
 from streamkeep_common.limits import MIB
+from streamkeep_common.seams.claimed_disk import ClaimedDisk
 from streamkeep_common.seams.real.child_process import ParentChannel
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
@@ -57,8 +59,12 @@ def results_of(task: dict[str, Any], pace: Pace) -> Iterator[dict[str, Any]]:
     These are the task's results, and then its success or failure. `pace` limits the rate of its disk I/O.
     """
     pace.rate_bytes = task.get("rate_bytes", pace.rate_bytes)
+    disk = ClaimedDisk(RealDisk())
+    if LOCK in task:
+        path, *file_id = task[LOCK]
+        disk.share_lock(Path(path), tuple(file_id))
     try:
-        for result in carry_out(RealDisk(), task, pace=pace):
+        for result in carry_out(disk, task, pace=pace):
             yield dict(result)
     except OSError as error:
         yield {FAILED: [error.errno or 0, error.strerror or str(error), str(error.filename or "")]}

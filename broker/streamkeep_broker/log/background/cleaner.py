@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.background.due import (
@@ -23,9 +24,10 @@ from streamkeep_broker.log.background.due import (
     share_of,
 )
 from streamkeep_broker.log.background.heavy_work import HeavyWork, WorkEndedError
-from streamkeep_broker.log.background.tasks import CLEAN, DAMAGED
+from streamkeep_broker.log.background.tasks import CLEAN, DAMAGED, LOCK
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment, CleaningTask
 from streamkeep_broker.log.compaction.segment_frames import file_of
+from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment.segment import Segment
@@ -49,6 +51,12 @@ class Logs(Protocol):
 
     def request_flush(self, log: PartitionLog, *, unhurried: bool = False) -> None:
         """Schedule a flush of the log."""
+        ...
+
+    def directory_of(self, log: PartitionLog) -> LogDirectory: ...
+
+    def lock_of(self, log: PartitionLog) -> tuple[Path, tuple[int, ...]]:
+        """Return the path and file id of the lock on the log's directory."""
         ...
 
     def free_bytes(self, log: PartitionLog) -> int:
@@ -192,6 +200,8 @@ class Cleaner:
     async def clean(self, due: Due) -> None:
         """Compact one log. Raises StreamkeepError or OSError, but keeps the segments already replaced."""
         log, began_s = due.log, self._clock.monotonic()
+        if self._logs.directory_of(log).is_offline:
+            return
         needed = min(
             due.share.total_bytes, max(log.settings.segment_bytes, *(each.size for each in due.segments))
         )
@@ -218,10 +228,12 @@ class Cleaner:
     async def _rewrite(self, due: Due) -> Passed:
         """Compact the log, replacing old segments with each compacted segment as soon as it is written."""
         log, remaining = due.log, due.segments
+        lock, lock_id = self._logs.lock_of(log)
         last_visible = await _last_visible_batch(log)
         task = replace(self._task_of(due), last_visible_offset=last_visible)
         done: list[CleanedSegment] = []
-        async with aclosing(self._heavy_work.do({"kind": CLEAN, "task": task.as_fields()})) as results:
+        fields = {"kind": CLEAN, "task": task.as_fields(), LOCK: [str(lock), *lock_id]}
+        async with aclosing(self._heavy_work.do(fields)) as results:
             async for result in results:
                 if not log.settings.compacts or not log.still_has(remaining):
                     raise WorkEndedError("the log's segments or cleanup_policy changed during compaction")

@@ -21,6 +21,8 @@ from streamkeep_common.seams import Disk
 
 CLEAN, INDEX, LAST_VALUES, SCRUB = "clean", "index", "last-values", "scrub"
 DAMAGED = "damaged"
+LOCK = "lock"
+"""The key under which a task that writes has its log directory's lock: the path, and then the file id."""
 
 
 def carry_out(disk: Disk, task: Mapping[str, Any], *, pace: Pace) -> Iterator[Mapping[str, Any]]:

@@ -69,6 +69,8 @@ class Claim:
 
     identity: Identity
     lock: DiskLock
+    lock_id: tuple[int, ...]
+    """The lock's `Disk.file_id`, by which a child process recognizes the directory."""
     is_new: bool
     was_stopped_cleanly: bool
 
@@ -162,19 +164,20 @@ def read_boot_id(disk: Disk) -> str:
 
 
 def _take_over(disk: Disk, path: Path, lock: DiskLock, broker_id: int, rng: random.Random) -> Claim:
+    lock_id = disk.file_id(path / LOCK_NAME)
     found = read_identity(disk, path)
     if found is None:
         _check_empty(disk, path)
         new = Identity(rng.randbytes(ID_BYTES), broker_id, cluster_id="")
         _write(disk, path, new)
         disk.sync_directory(path.parent)
-        return Claim(new, lock, is_new=True, was_stopped_cleanly=True)
+        return Claim(new, lock, lock_id, is_new=True, was_stopped_cleanly=True)
     if found.broker_id != broker_id:
         raise DirectoryRefusedError(
             f"The log directory {path} belongs to broker {found.broker_id}, and this is broker {broker_id}. "
             f"Start it with id {found.broker_id}, or give this broker a directory of its own."
         )
-    return Claim(found, lock, is_new=False, was_stopped_cleanly=_take_clean_marker(disk, path))
+    return Claim(found, lock, lock_id, is_new=False, was_stopped_cleanly=_take_clean_marker(disk, path))
 
 
 def is_marked_clean(disk: Disk, path: Path) -> bool:

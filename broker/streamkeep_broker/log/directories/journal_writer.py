@@ -317,6 +317,10 @@ class Journal:
         finally:
             await cancel_and_wait(self._forgetting, self._checkpointing, self._retiring)
 
+    def check_path(self) -> None:
+        """Raise OSError if the journal's file was deleted or replaced."""
+        self._file.check_path()
+
     async def close(self) -> None:
         """Close the file, once the writes that have begun have ended."""
         await self._worker.run(self._file.close)

@@ -27,8 +27,7 @@ from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MIS
 from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
-from streamkeep_broker.log.journal.file import is_retired
-from streamkeep_broker.log.journal.format import JOURNAL_NAME, MAX_ITEM_BYTES
+from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER
@@ -160,18 +159,11 @@ class OpenDirectory:
             del self._checked[log]
         try:
             await self.volume.run_blocking(partial(self._disk.check, self.path))
-            self._check_journal()
+            if self.journal is not None:
+                self.journal.check_path()
         except OSError as error:
             if self.directory.failed("A check of", error):
                 self.volume.on_change(self.directory)
-
-    def _check_journal(self) -> None:
-        if self.journal is not None:
-            try:
-                check_written(self._disk, self.path / JOURNAL_NAME)
-            except OSError:
-                if not is_retired(self._disk, self.path):
-                    raise
 
     # --- writing ---
 

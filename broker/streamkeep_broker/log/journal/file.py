@@ -24,6 +24,7 @@ from streamkeep_broker.log.segment.frame_walk import Readable
 from streamkeep_broker.log.segment.segment_scan import PartlyReadableFile
 from streamkeep_common.limits import GIB, MIB
 from streamkeep_common.seams import Disk
+from streamkeep_common.seams.claimed_disk import check_same_file
 
 MAX_JOURNAL_BYTES = GIB
 """The largest value of the setting `journal_bytes`."""
@@ -115,6 +116,7 @@ class JournalFile:
         self._disk = disk
         self._directory = directory
         self._file = disk.open_in_place(directory / JOURNAL_NAME)
+        self._file_id = disk.file_id(directory / JOURNAL_NAME)
         self._salt = header.salt
         self._ring_bytes = header.blocks * BLOCK_BYTES
         self._failure: OSError | None = None
@@ -138,6 +140,14 @@ class JournalFile:
         block = encode_header(header)
         for position in range(0, RING_START, BLOCK_BYTES):
             self._write(position, block)
+
+    def check_path(self) -> None:
+        """Raise OSError if the next start would not read this file. Usable on any thread."""
+        try:
+            check_same_file(self._disk, self._directory / JOURNAL_NAME, self._file_id)
+        except OSError:
+            if not is_retired(self._disk, self._directory):
+                raise
 
     def retire(self) -> None:
         """Close and remove the journal, whose items must all be durable in their segments."""

@@ -86,6 +86,10 @@ class MemoryDisk:
         with self.access:
             return len(self._file(path).content)
 
+    def file_id(self, path: Path) -> tuple[int, ...]:
+        with self.access:
+            return (id(self._file(path)),)
+
     def modified_ms(self, path: Path) -> int:
         with self.access:
             return self._file(path).modified_ms

@@ -65,6 +65,10 @@ class RealDisk:
     def file_size(self, path: Path) -> int:
         return path.stat().st_size
 
+    def file_id(self, path: Path) -> tuple[int, ...]:
+        found = path.stat()
+        return found.st_dev, found.st_ino
+
     def modified_ms(self, path: Path) -> int:
         return path.stat().st_mtime_ns // 1_000_000
 
