@@ -14,10 +14,14 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from types import FrameType
 from typing import Any
 
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.platforms import at_fork
 
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
+_COUNTED = [each for each in signal.Signals if each.name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")]
+"""The signals with which a terminal or a supervisor ends a program."""
 
+_logger = get_logger(__name__)
 _replaced: dict[int, Any] = {}
 """The earlier handler of each signal that this module is handling."""
 _forking = threading.local()
@@ -68,7 +72,7 @@ class _Counter:
 
 
 class StopCause:
-    """Finds out whether SIGTERM or Ctrl-C has led a program to stop a run."""
+    """Finds out whether a signal has led a program to stop a run."""
 
     def __init__(self) -> None:
         self._is_suspected = False
@@ -85,10 +89,22 @@ class StopCause:
 
     @contextmanager
     def watching(self, *, is_bounded: bool) -> Iterator[Callable[[], bool]]:
-        """Surround a run, and yield a function that says whether it is bounded and a signal has come."""
+        """Surround a run, and yield a function to call if it has not finished. That function says whether the
+        run is bounded and a signal has come, and logs a warning if it cannot tell.
+        """
+        is_blind = threading.current_thread() is not threading.main_thread()
+
+        def was_signalled() -> bool:
+            if is_blind and not self._is_suspected:
+                _logger.warning(
+                    "a bounded run was stopped before its end, so work may be left. It does not raise "
+                    "StoppedError, because outside the main thread it cannot see whether a signal came"
+                )
+            return self._is_suspected or was_counted()
+
         try:
             with _counting_stop_signals() if is_bounded else nullcontext(bool) as was_counted:
-                yield lambda: is_bounded and (self._is_suspected or was_counted())
+                yield lambda: is_bounded and was_signalled()
         finally:
             self._is_suspected = False
 
@@ -104,13 +120,13 @@ def _is_unwatched(number: int) -> bool:
 
 @contextmanager
 def _counting_stop_signals() -> Iterator[Callable[[], bool]]:
-    """Yield a function that says whether SIGTERM or SIGINT has been handled since the block began.
+    """Yield a function that says whether a signal of `_COUNTED` has been handled since the block began.
 
     The handlers may be the program's own, and keep their effect. Only the main thread can watch signals.
     """
     counters: dict[int, _Counter] = {}
     if threading.current_thread() is threading.main_thread():
-        for number in (signal.SIGINT, signal.SIGTERM):
+        for number in _COUNTED:
             if callable(handler := signal.getsignal(number)) and handler not in _DEFAULTS:
                 counters[number] = handler if isinstance(handler, _Counter) else _Counter(handler)
                 counters[number].watchers += 1  # The blocks of concurrent tasks can end in any order.

@@ -179,7 +179,7 @@ def test_a_program_may_stop_its_own_run_but_the_consumer_does_not_pretend_to_run
 
 
 @pytest.mark.parametrize("cause", ["handler", "Ctrl-C", "the program", "a program with asyncio"])
-def test_a_bounded_run_in_another_thread_raises_only_if_a_signal_may_have_stopped_it(stage, cause):
+def test_a_bounded_run_in_another_thread_raises_only_if_a_signal_may_have_stopped_it(stage, caplog, cause):
     stage.send([b"job"])
     started = Event()
 
@@ -206,6 +206,40 @@ def test_a_bounded_run_in_another_thread_raises_only_if_a_signal_may_have_stoppe
         else:
             asyncio.run(stop())
         assert isinstance(run.exception(TIMEOUT_S), type(None) if "program" in cause else StoppedError)
+    assert ("work may be left" in caplog.text) == ("program" in cause)
+
+
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT])
+def test_a_bounded_run_raises_after_the_other_signals_that_end_a_program(stage, number):
+    stage.send([b"job"])
+
+    async def hang_up(_job):
+        signal.raise_signal(number)
+        raise Postpone(after_ms=600_000)
+
+    async def main():
+        async with stage.consumer(streamkeep.QueueConsumer) as queue:
+            with own_handler(queue.stop, number), pytest.raises(StoppedError):
+                await queue.run(hang_up, until="empty")
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("handler", "around", "processes"),
+    [
+        (programs.nothing, programs.no_manager, None),
+        (asyncio.sleep, programs.no_manager, None),
+        (programs.nothing, partial(programs.async_transaction, "unused"), 1),
+    ],
+)
+def test_a_hook_without_a_fitting_context_manager_ends_the_worker_and_spares_the_other_jobs(
+    stage, handler, around, processes
+):
+    stage.send([b"job"] * 20)
+    with pytest.raises(TypeError, match=r"`around` .* context manager"):
+        run(stage, handler, around=around, processes=processes)
+    assert stage.describe().dead <= 3
 
 
 def test_a_hook_that_cannot_take_a_job_is_refused_before_it_fails_any(stage):

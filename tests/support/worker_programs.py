@@ -55,6 +55,10 @@ async def async_transaction(path, job):
         yield
 
 
+def no_manager(job):
+    pass
+
+
 def write(path, job):
     note(path, "write", connection.get(), session.get())
     if job.value == b"bad":

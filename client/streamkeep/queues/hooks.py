@@ -44,7 +44,7 @@ def surrounded(handler: Handler, around: Around[Any] | None) -> Handler:
 
 
 def _call_within(handler: Handler, around: Callable[[Any], Any], job: object) -> object:
-    with around(job):
+    with _plain_manager(around(job)):
         if not inspect.iscoroutine(result := handler(job)):
             return result
         result.close()
@@ -59,8 +59,19 @@ async def _await_within(handler: Callable[[Any], Any], around: Around[Any], job:
         if isinstance(manager := around(job), AbstractAsyncContextManager):
             await stack.enter_async_context(manager)
         else:
-            stack.enter_context(manager)
+            stack.enter_context(_plain_manager(manager))
         return await handler(job)
+
+
+def _plain_manager(returned: object) -> AbstractContextManager[object]:
+    """Check what `around` has returned. A mistake would fail every job, so it must end the worker instead."""
+    if isinstance(returned, AbstractContextManager):
+        return returned
+    if isinstance(returned, AbstractAsyncContextManager):
+        raise UnusableResult("`around` returned an async context manager, which needs an `async def` handler")
+    if inspect.iscoroutine(returned):
+        returned.close()
+    raise UnusableResult(f"`around` must return a context manager, not a {type(returned).__name__}")
 
 
 def warn_of_shared_state(context: Context) -> None:
