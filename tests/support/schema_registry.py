@@ -71,6 +71,8 @@ class MockRegistry:
             {"subject": subject, "version": number, "id": each, **self.schemas[each - 1]}
             for number, each in enumerate(self.subjects.get(subject, []), start=1)
         ]
+        if method == "GET" and rest == ["versions"]:
+            return [each["version"] for each in versions] or None
         if method == "GET":
             wanted = len(versions) if rest[1] == "latest" else int(rest[1])
             return next((each for each in versions if each["version"] == wanted), None)

@@ -24,6 +24,9 @@ _KEEPS_TEXT = re.compile(
     r"[lr]?trim|lower|upper|replace|nullif|ifnull|if|concat|\|\||first(_value)?|last(_value)?|nth_value|lag|lead"
     r"|any_value|arbitrary|mode|unnest|list|array_agg|list_value|row|struct_pack|(list|array|struct)_extract"
     r"|(row_|array_)?to_json|(list|array)_(transform|filter|slice|distinct|reverse|concat)|flatten"
+    r"|(list|array)_(append|prepend|(push|pop)_.*|first|last|any_value|mode|cat|apply|resize|reduce|select|where|zip)"
+    r"|apply|filter|reduce|approx_top_k|map(_(values|entries|extract.*|concat|from_entries))?|element_at"
+    r"|struct_(insert|update|concat|values)"
 )
 """The functions whose result is still the text of their argument, for the purpose of comparing it."""
 _QUERY_START = re.compile(rb"(?i)(select|from|with)\b")
@@ -82,6 +85,10 @@ class TextUses:
                 renamed = [_output_name(each) for each in _outputs(node)]
             if str(node.get("function_name")).lower().startswith(("list_", "array_")):
                 renamed = self._item_names(operands_of(node))
+            if node.get("type") == "TABLE_FUNCTION" and self._has_text(node["function"]):
+                renamed = [*renamed, node["function"]["function_name"]]
+            renames = [it["value"] for it in node.get("rename_list", ()) if self.is_mentioned(str(it["key"]))]
+            renamed = [*renamed, *renames, *node.get("unpivot_names", ())]
             self._names.update(name.lower() for name in renamed if name)
         return len(self._names) > before
 
@@ -150,6 +157,21 @@ def passed_on(expression: Node) -> list[Node]:
     return operands_of(expression)[: 1 if _BY_SECOND_ARGUMENT.fullmatch(name) else None] if keeps_text else []
 
 
+def combined_outputs(query: Node) -> Iterator[tuple[str, Node]]:
+    """Yield each item of the select lists of a UNION or its kind, with the name of its result's column."""
+    lists = list(_select_lists(query))
+    for items in lists:
+        heads = items if query.get("setop_type") == "UNION_BY_NAME" else lists[0]
+        yield from zip(map(_output_name, heads), items, strict=False)
+
+
+def _select_lists(query: Node) -> Iterator[list[Node]]:
+    if "select_list" in query:
+        yield query["select_list"]
+    for branch in operands_of(query):
+        yield from _select_lists(branch)
+
+
 def query_of(sql: str) -> str:
     """Return the statement, or the query within a statement such as COPY or CREATE TABLE, if it has one."""
     if not re.match(r"(?i)(\s|--.*|/\*.*?\*/)*+(copy|create|insert|explain)\b", sql):
@@ -184,7 +206,7 @@ def _is_typed(expression: Node) -> bool:
 
 def _outputs(query: Node) -> list[Any]:
     """Return the select list of a query, or those of all its branches."""
-    return query.get("select_list") or [each for branch in operands_of(query) for each in _outputs(branch)]
+    return [each for items in _select_lists(query) for each in items]
 
 
 def _output_name(expression: Node) -> str:

@@ -24,7 +24,7 @@ from streamctl.sql.conditions import Node, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
-from streamctl.sql.stored_text import Fields, reads_converted_text, with_stored_text
+from streamctl.sql.stored_text import Fields, is_combined_with_text, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
@@ -156,7 +156,7 @@ class Session:
             for statement, has_rows in zip(statements, queries, strict=True):
                 self._statement = without_ending(statement.query)
                 result = self._start(has_rows=has_rows, as_json=as_json)
-                self._warn_of_text()
+                self._warn_of_text(result)
                 if result is not None:
                     yield result
 
@@ -211,13 +211,13 @@ class Session:
             result = self._result(relation, as_json=as_json)
             return replace(result, chunks=_started(result.chunks))
 
-    def _warn_of_text(self) -> None:
+    def _warn_of_text(self, result: Result | None) -> None:
         # Another connection, because a statement on this one would end a result that has not been read.
         with self._database.cursor() as parser:
             for uses, notice in self._current_text_uses():
                 if uses.is_compared(parser, self._statement):
                     self._warn(notice)
-            self._warn_of_converted_text(parser)
+            self._warn_of_converted_text(parser, result)
             for table in self._in_views.values():
                 for name, details in fields_of(table).items():
                     is_base64 = details.type.kind == "binary" and details.as_text and name != "_key"
@@ -228,7 +228,9 @@ class Session:
                             "base64. Write from_base64('...') for base64, or encode('...') for text."
                         )
 
-    def _warn_of_converted_text(self, parser: duckdb.DuckDBPyConnection) -> None:
+    def _warn_of_converted_text(self, parser: duckdb.DuckDBPyConnection, result: Result | None) -> None:
+        columns = zip(result.names, result.types, strict=True) if result else ()
+        texts = [name for name, kind in columns if kind == "VARCHAR"]
         rich = [
             (name, it)
             for table in self._in_views.values()
@@ -237,7 +239,10 @@ class Session:
         ]
         for name, details in rich:
             uses = self._text_uses.setdefault(("", name, ""), TextUses(name, is_code=False))
-            if name != "_key" and reads_converted_text(parser, self._bound, uses, details.type):
+            if name != "_key" and (
+                reads_converted_text(parser, self._bound, uses, details.type)
+                or is_combined_with_text(parser, self._bound, name, details.type, texts)
+            ):
                 stored = "_value->>'" + details.name.replace("'", "''") + "'"
                 self._warnings.append(
                     f"The query takes {excerpt(name)} for text, and gets DuckDB's text of its type, which "

@@ -9,14 +9,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from itertools import chain
 from typing import NamedTuple
 
 import duckdb
 
-from streamctl.sql.comparisons import TextUses, operands_of, passed_on, query_of
+from streamctl.sql.comparisons import TextUses, combined_outputs, operands_of, passed_on, query_of
 from streamctl.sql.conditions import Node, nodes_of, parse_tree
 from streamctl.sql.results import BYTE_ORDER_MARK
 from streamkeep.datatypes.declarations import ColumnType
@@ -38,11 +39,30 @@ _TAKES_TEXT = re.compile(
 """The functions that take only text. DuckDB refuses another type as their first argument."""
 _TAKES_TEXT_OR_LIST = ("len", "length", "contains", "array_slice", "array_extract")
 _TAKES_PART = ("array_extract", "array_slice", "struct_extract")
-_TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "JSON")
-_TEXT_OPERATOR = re.compile(rf"->|\|\||concat|contains|{'|'.join(_TEXT_TYPES)}", re.IGNORECASE)
-"""Matches every statement that may convert a value to text."""
+_TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "NVARCHAR", "JSON")
+_NOT_TEXT_TYPE = re.compile(
+    r"DATE(TIME)?|TIME.*|INTERVAL|UUID|BLOB|BYTEA|BOOL(EAN)?|U?(TINY|SMALL|BIG|HUGE)?INT(EGER|\d*)"
+    r"|DECIMAL|NUMERIC|DOUBLE|FLOAT|REAL|LIST|ARRAY|STRUCT|MAP"
+)
+_MAKES_NO_TEXT = re.compile(
+    r"\+|add|date_add|ago|days_in_month|(pg_)?typeof|struct_keys|generate_subscripts|map_contains.*"
+    r"|equi_width_bins|list_(sum|avg|product|count|approx_count_distinct|histogram|(bit|bool|stddev|var)_.*)"
+)
+"""Functions that are known to be safe, although DuckDB's catalog does not show it."""
+_SAFE_FUNCTIONS = """
+    select lower(function_name) from duckdb_functions() where function_type not in ('table', 'pragma')
+    group by 1 having not bool_or(
+        function_type = 'macro' or contains(concat(parameter_types::text, varargs::text), 'ANY')
+        and regexp_matches(coalesce(return_type, 'ANY'), 'ANY|NULL|VARCHAR|JSON')
+    )
+"""
+_TEXT_OPERATOR = re.compile(
+    rf"->|\|\||concat|contains|format|printf|listagg|{'|'.join(_TEXT_TYPES)}", re.IGNORECASE
+)
+"""Matches a statement without a syntax tree that may convert a value to text."""
 _PLAIN = ("text", "null", "json", "integer", "double", "float", "decimal", "boolean")
 _SAME_TEXT = (*_PLAIN, "date", "uuid")
+_ANY_COLUMN = "*"
 _NOT_EXPRESSIONS = ("cte_map", "subquery")
 
 
@@ -52,6 +72,8 @@ class _Operand(NamedTuple):
     """Whether the operation takes a list or a struct for text too."""
     is_converted: bool = True
     """Whether DuckDB converts another type to text without an error."""
+    is_text: bool = True
+    """Whether the operation surely wants text. Otherwise it can only be reported."""
 
 
 def with_stored_text(
@@ -80,28 +102,95 @@ def reads_converted_text(
     database: duckdb.DuckDBPyConnection, sql: str, uses: TextUses, column_type: ColumnType
 ) -> bool:
     """Return whether a statement takes DuckDB's text of a column or its parts."""
-    if column_type.kind in _SAME_TEXT or not _TEXT_OPERATOR.search(sql):
+    if column_type.kind in _SAME_TEXT:
         return False
     with suppress(RecursionError):
         if not (tree := parse_tree(database, query_of(sql)))["error"]:
             return _has_converted_operand(list(nodes_of(tree)), uses, column_type)
     # DuckDB has no tree for some statements, such as PIVOT.
-    return uses.is_mentioned(sql)
+    return bool(_TEXT_OPERATOR.search(sql)) and uses.is_mentioned(sql)
 
 
 def _has_converted_operand(nodes: list[Node], uses: TextUses, column_type: ColumnType) -> bool:
     parts = set(_converted_parts(column_type))
     holders = uses.names_in(nodes)
-    for node in nodes:
-        converted = [each.expression for each in _text_operands(node) if each.is_converted]
-        for path in chain.from_iterable(map(_paths_of, converted)):
-            if holders.isdisjoint(path):
-                continue
-            keys = _extracted_keys(node)
-            last = [*path, *keys][-1]
-            if last in holders | parts or (keys and not last.isidentifier() and _has_times(column_type)):
-                return True
+    named = {name.lower() for each in nodes for name in each.get("column_names", ())}
+    for part in parts & named if holders & named else ():
+        holders = holders | (TextUses(part, is_code=False).names_in(nodes) - {part})
+    if any(_spreads(each, holders) for each in nodes):
+        holders = holders | parts
+    rows = {_alias_of(each).lower() for each in nodes if each.get("type") in ("BASE_TABLE", "SUBQUERY")}
+
+    def has_column(path: list[str], keys: list[str]) -> bool:
+        if path == [_ANY_COLUMN] or (len(path) == 1 and path[0] in rows):
+            return not keys or keys[-1] in holders | parts
+        if "(" in path[-1] and uses.is_mentioned(path[-1]):  # A column that is named after its expression.
+            return True
+        last = [*path, *keys][-1]
+        is_unknown = bool(keys) and not last.isidentifier() and _has_times(column_type)
+        return not holders.isdisjoint(path) and (last in holders | parts or is_unknown)
+
+    return any(
+        has_column(path, _extracted_keys(node)) and (operand.is_text or not _is_safe(node))
+        for node in nodes
+        for operand in _text_operands(node)
+        if operand.is_converted
+        for path in _paths_of(operand.expression)
+    )
+
+
+def _spreads(node: Node, holders: set[str]) -> bool:
+    """Return whether an expression may turn the members of one of these structs into columns."""
+    is_unnest = str(node.get("function_name")).lower() == "unnest"
+    names = chain.from_iterable(_paths_of(node)) if is_unnest else [node.get("relation_name", "").lower()]
+    return not holders.isdisjoint(names)
+
+
+def is_combined_with_text(
+    database: duckdb.DuckDBPyConnection,
+    sql: str,
+    column: str,
+    column_type: ColumnType,
+    texts: Collection[str],
+) -> bool:
+    """Return whether a UNION or its kind puts a column, or a part of it, into one of `texts`. These are the
+    names of the result's columns of text.
+    """
+    if column_type.kind in _SAME_TEXT or not re.search(r"(?i)union|intersect|except", sql):
+        return False
+    column = column.lower()
+    ends, texts = {column, *_converted_parts(column_type)}, {each.lower() for each in texts}
+    with suppress(RecursionError):
+        nodes = nodes_of(parse_tree(database, query_of(sql)))
+        for query in (each for each in nodes if each.get("type") == "SET_OPERATION_NODE"):
+            for name, item in combined_outputs(query):
+                if item["class"] == "STAR":
+                    is_found = column in texts
+                else:  # DuckDB names a column without an alias after its expression.
+                    is_text = name.lower() in texts if name else any(not it.isidentifier() for it in texts)
+                    is_found = is_text and any(column in it and it[-1] in ends for it in _paths_of(item))
+                if is_found:
+                    return True
     return False
+
+
+def _is_safe(node: Node) -> bool:
+    """Return whether a cast or a function is known to make no text of its operands."""
+    if node["class"] == "CAST":
+        names = (each["type_name"] for each in nodes_of(node.get("type_expr")) if "type_name" in each)
+        return all(_NOT_TEXT_TYPE.fullmatch(each.upper()) for each in names)
+    if not (name := node.get("function_name", "").lower()) or _MAKES_NO_TEXT.fullmatch(name):
+        return True
+    if re.fullmatch(r"((list|array)_)?aggr(egate)?", name):
+        return _literal_of(operands_of(node)[-1]).lower() in {"min", "max", *_safe_functions()}
+    return "json" not in name if passed_on(node) else name in _safe_functions()
+
+
+@cache
+def _safe_functions() -> frozenset[str]:
+    """Return DuckDB's functions that name the types which they take, or that cannot return text."""
+    with duckdb.connect() as database:
+        return frozenset(name for (name,) in database.execute(_SAFE_FUNCTIONS).fetchall())
 
 
 class _Rewriter:
@@ -142,7 +231,7 @@ class _Rewriter:
     def _stored_operands(self, select: Node) -> Iterator[tuple[Node, tuple[str, ...]]]:
         """Yield each operand that names an inferred field, with its table's name and its path."""
         nodes = list(_own_nodes(select))
-        if not (operands := [each for node in nodes for each in _text_operands(node)]):
+        if not (operands := [each for node in nodes for each in _text_operands(node) if each.is_text]):
             return
         tables = [(_alias_of(each), self._fields_of(each)) for each in _tables(select["from_table"])]
         hidden = {
@@ -213,14 +302,17 @@ def _resolve(
 
 
 def _text_operands(node: Node) -> list[_Operand]:
-    """Return the operands that an expression takes for text or JSON."""
+    """Return the operands that an expression takes, or may take, for text or JSON."""
     kind, name = node.get("class"), str(node.get("function_name", "")).lower()
     if kind == "CAST":
         target = str((node.get("type_expr") or {}).get("type_name", "")).upper()
-        return [_Operand(node["child"])] if target in _TEXT_TYPES else []
+        return [_Operand(node["child"], is_text=target in _TEXT_TYPES)]
     if kind == "LAMBDA":
         return [] if _parameters(node) else [_Operand(node["lhs"])]
     operands = operands_of(node) if kind in ("FUNCTION", "OPERATOR", "WINDOW") else []
+    if kind == "FUNCTION" and node.get("schema") not in (None, "", "main"):  # As in `paid_at.concat('!')`.
+        names = [each for each in (node.get("catalog"), node["schema"]) if each]
+        operands = [{"class": "COLUMN_REF", "column_names": names}, *operands]
     return _text_arguments(name or str(node.get("type")).lower(), operands) if operands else []
 
 
@@ -232,9 +324,13 @@ def _text_arguments(name: str, operands: list[Node]) -> list[_Operand]:
         # Text with a quote is JSON, and not an item of a list.
         is_json = name == "contains" and '"' in _literal_of(operands[-1])
         return [_Operand(operands[0], may_be_nested=is_json, is_converted=is_json)]
-    if name == "string_agg" or _READS_JSON.fullmatch(name):
+    if name in ("format", "printf"):
+        return list(map(_Operand, operands))
+    if name in ("string_agg", "group_concat", "listagg") or _READS_JSON.fullmatch(name):
         return [_Operand(operands[0])]
-    return [_Operand(operands[0], is_converted=False)] if _TAKES_TEXT.fullmatch(name) else []
+    if _TAKES_TEXT.fullmatch(name):
+        return [_Operand(operands[0], is_converted=False)]
+    return [_Operand(each, is_text=False) for each in operands]
 
 
 def _parameters(node: Node) -> list[str]:
@@ -275,6 +371,10 @@ def _paths_of(expression: Node) -> list[list[str]]:
     """Return the names, in lower case, of each column or part of one whose value an expression may have."""
     if names := expression.get("column_names"):
         return [[each.lower() for each in names]]
+    if expression.get("class") in ("STAR", "POSITIONAL_REFERENCE"):
+        return [[_ANY_COLUMN]]
+    if expression.get("type") == "OPERATOR_UNPACK":
+        return _paths_of(operands_of(expression)[0])
     if str(expression.get("function_name") or expression.get("type")).lower() in _TAKES_PART:
         first, *rest = operands_of(expression)
         key = _literal_of(rest[0]).lower() if rest else ""

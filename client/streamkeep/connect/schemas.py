@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 from typing import TYPE_CHECKING
 
 from streamkeep.connect.connector import Secret
@@ -57,7 +59,7 @@ class SchemaDecoder:
     def __init__(self, reader: JsonReader, *, decodes_keys: bool) -> None:
         self._reader = reader
         self._decodes_keys = decodes_keys
-        self._followers: dict[tuple[str, str], JsonReader] = {}
+        self._followers: dict[tuple[str, str, int | None], JsonReader] = {}
         self._headers: dict[int, tuple[ColumnType, tuple[str, bytes]]] = {}
         """The header of each type, by the type's identity, because hashing a nested type is slow."""
         self._strings: dict[str, str] = {}
@@ -73,22 +75,33 @@ class SchemaDecoder:
                 await self._follower(topic, "key").fetch_schemas([each.key for each in own])
             await self._follower(topic, "value").fetch_schemas([each.value for each in own])
 
-    def _follower(self, topic: str, part: str) -> JsonReader:
-        """Return the reader that gives a topic's keys or values the form of their newest schema."""
-        if (topic, part) not in self._followers:
-            self._followers[topic, part] = self._reader._following(topic, part, partial(log.warning, "%s"))
-        return self._followers[topic, part]
+    def _follower(self, topic: str, part: str, version: int | None = None) -> JsonReader:
+        """Return the reader that gives a topic's keys or values the form of a version, or of the newest."""
+        if (topic, part, version) not in self._followers:
+            warn = partial(log.warning if version is None else log.debug, "%s")
+            self._followers[topic, part, version] = self._reader._following(topic, part, warn, version)
+        return self._followers[topic, part, version]
 
     def __call__(self, record: Record) -> Record:
         return self._decoded(record, partial(self._follower, record.topic))
 
-    def as_written(self, record: Record) -> Record | None:
-        """Return a copy that is decoded with its own schemas, or None unless newer ones would change it."""
+    def older_forms(self, record: Record) -> list[Record]:
+        """Return the other forms that a record has had while other versions were the newest. It blocks."""
         try:
-            own, newest = self._decoded(record.copy(), lambda _part: self._reader), self(record.copy())
+            newest = self(record.copy())
         except Rejected:
-            return None
-        return None if (own.key, own.value) == (newest.key, newest.value) else own
+            return []
+        forms = {(newest.key, newest.value): newest}
+        keys, values = (self._past_readers(record.topic, part) for part in ("key", "value"))
+        for key, value in product(keys, values):
+            with suppress(Rejected):
+                form = self._decoded(record.copy(), {"key": key, "value": value}.__getitem__)
+                forms.setdefault((form.key, form.value), form)
+        return list(forms.values())[1:]
+
+    def _past_readers(self, topic: str, part: str) -> list[JsonReader]:
+        versions = self._follower(topic, part).followed_versions()
+        return [self._reader, *(self._follower(topic, part, each) for each in versions[1:])]
 
     def _decoded(self, record: Record, reader_of: Callable[[str], JsonReader]) -> Record:
         if self._decodes_keys and record.key and self._reader.schema_id(record.key):

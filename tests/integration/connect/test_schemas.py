@@ -105,6 +105,23 @@ def test_verify_accepts_rows_from_before_a_schema_change_with_a_notice(cluster, 
     assert "1 of the rows" in said and "found 1 difference" in said
 
 
+def test_verify_accepts_a_row_under_the_middle_name_of_a_field(cluster, registry, sink, tmp_path):
+    def schema(name, *aliases):
+        fields = [{"name": "id", "type": "int"}, {"name": name, "type": "int", "aliases": aliases}]
+        return {"type": "record", "name": "Sale", "fields": fields}
+
+    value = RegistrySerializer(registry.url, "sales", schema("amt")).encode({"id": 1, "amt": 4})
+    registry.add("sales", schema("amount", "amt"))
+    database = SqliteFile(tmp_path / "copy.db")
+    config = {"url": database.url, "table": "sales", "key": ["id"], "auto_create": True}
+    definition = asyncio.run(sink("sql", [(b"1", value)], **config))
+    asyncio.run(testing.run_once(cluster.bootstrap, definition))
+    registry.add("sales", schema("total", "amt", "amount"))
+    assert "1 of the rows of sales match their records, but" in verified(cluster, definition, tmp_path).err
+    database.sql("update sales set amount = 5")
+    assert "found 1 difference" in verified(cluster, definition, tmp_path, expect=10).err
+
+
 async def test_transforms_see_json_and_dead_letters_keep_the_stored_bytes(cluster, registry, sink, tmp_path):
     good, unknown = sales.sale(registry), (99).to_bytes(5) + b"abc"
     uncastable = sales.encoded(registry, sales.AVRO, sales.SALE.replace("007", "tea"))

@@ -87,6 +87,51 @@ def test_a_scalar_is_plain_unless_another_branch_would_take_it(registry, *, unio
     assert (decoded, type(decoded) is type(value), serializer.encode(decoded)) == (value, is_plain, data)
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "value", "was"),
+    [
+        (["null", "long"], ["null", "int", "long"], 5, "long"),
+        (["null", "long"], ["null", "int", "long"], 2**40, None),
+        (["null", "int"], ["null", "int", "long"], 5, None),
+        (["null", "float"], ["null", "float", "double"], 1.5, "float"),
+        (["null", ENUM], ["null", "string", ENUM], "A", "E"),
+        (["string", ENUM], ["string", "int"], ("E", "A"), "E"),
+        ("string", [ENUM, "string"], "A", "string"),
+        (["int", "long"], ["long", "int"], 5, "int"),
+        (["int", "long"], ["int", "long"], 5, None),
+        ({"type": "array", "items": "long"}, {"type": "array", "items": ["double", "long"]}, [5], "long"),
+    ],
+)
+def test_a_scalar_that_another_union_moves_gives_one_warning(
+    registry, caplog, monkeypatch, *, old, new, value, was
+):
+    monkeypatch.setattr("streamkeep.serializers.registry.avro_unions._read_types", {})
+    data = RegistrySerializer(registry.url, "s", record("R", n=old)).encode({"n": value})
+    writer = RegistrySerializer(registry.url, "t", record("R", n=new))
+    for _ in range(2):
+        writer.encode(RegistrySerializer(registry.url).decode(data))
+    assert [f"read as {was}" in each.getMessage() for each in caplog.records] == [True] * bool(was)
+
+
+@pytest.mark.parametrize(
+    ("union", "chosen"),
+    [
+        (["string", ENUM], ("E", "A")),
+        (["bytes", {"type": "fixed", "name": "F", "size": 1}], ("F", b"a")),
+        ([DAY, TIME], ("long", datetime(2024, 3, 25, 8, tzinfo=UTC))),
+        ([EVENT[0], {"type": "map", "values": "long"}], ("map", {"id": 1})),
+        (["string", {"type": "array", "items": "long"}], ("array", [1])),
+    ],
+)
+def test_a_program_can_choose_any_kind_of_branch(registry, caplog, union, chosen):
+    schema = record("R", n=["null", {"type": "array", "items": union}])
+    serializer = RegistrySerializer(registry.url, "s", schema)
+    fastavro.schemaless_writer(out := io.BytesIO(), union, chosen)
+    assert serializer.encode({"n": [chosen]})[5:] == b"\2\2" + out.getvalue() + b"\0" and not caplog.records
+    with pytest.raises(ValueError, match="expected"):
+        serializer.encode({"n": [(chosen[0], 1.5)]})
+
+
 def test_only_records_that_could_be_confused_are_shown_with_their_names(registry):
     serializer = RegistrySerializer(registry.url, "s", [*EVENT, record("shop.Note", text="string")])
     values = [("shop.Cancelled", {"id": 1}), {"text": "a"}]

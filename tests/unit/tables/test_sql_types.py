@@ -136,6 +136,15 @@ def test_a_condition_on_stored_text_matches_whatever_else_is_selected(session_of
         "select p['at'] || '' from TOPIC",
         "select to_json(p)->>'at' from TOPIC",
         "select max(p)->>'at' from TOPIC",
+        "select u::text from (select p.at as u from TOPIC)",
+        'select "at"::text from (select unnest(p) from TOPIC)',
+        'select "at"::text from (select p.* from TOPIC)',
+        "select unnest::text from TOPIC, unnest([p.at])",
+        """select "max(p)"->>'at' from (select max(p) from TOPIC)""",
+        "select q.at::text from (select * rename (p as q) from TOPIC)",
+        "select value.at::text from (unpivot (select p from TOPIC) on p)",
+        "select p.at from TOPIC except select '2024-03-25T08:00:00Z'::text",
+        "from (select 'a' as s where false union all select p.at from TOPIC)",
         "select min(p.at)::varchar from TOPIC",
         "select (case when true then p end)->>'at' from TOPIC",
         "select (select p from TOPIC)->>'at'",
@@ -147,10 +156,29 @@ def test_text_that_cannot_be_the_stored_one_gives_a_warning(session_of, sql):
     assert run(sql) == [("2024-03-25 08:00:00+00",)] and "_value->>'p'" in session.warnings()[0]
 
 
+def test_whatever_makes_text_of_a_time_gets_the_stored_text_or_gives_a_warning(session_of):
+    at = "2024-03-25T10:00:00+02:00"
+    session, run = session_of([json.dumps({"t": at, "l": [at]}).encode()])
+    stored = ["format('{}', t)", "printf('%s', t)", "concat_ws(' ', t)", "listagg(t)", "t::nvarchar"]
+    assert [run(f"select {each} from TOPIC") for each in stored] == [[(at,)]] * len(stored)
+    safe = "count(t), hash(t), typeof(t), date_add(t, interval 1 day), list_first(l), t is null, t::date"
+    assert run(f"select {safe}, list_aggr(l, 'max'), len(l) from TOPIC group by t, l")
+    assert not session.warnings()
+    converted = ["to_json(t)", "json_object('k', t)", "array_to_string(l, '')", "list_aggr(l, 'string_agg')"]
+    converted += ["l::text[]", "list_last(l)::text", "columns('^t$')::text", "#1::text", "o::text"]
+    for each in (*converted, "concat(*columns('^t$'))", "t.concat('')", "own(t)"):
+        session._warnings.clear()
+        found = run(f"create or replace macro own(x) as x::text; select {each} from TOPIC o")
+        assert "08:00:00+00" in found[0][0] and "DuckDB's text" in session.warnings()[0], each
+
+
 def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
     computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"
     assert run(f"select {computed} from TOPIC") == [("8", "1!", "1", "2024-03-25")] and not session.warnings()
+    assert (
+        run("select p.at, 'a' as s from TOPIC union select p.at, 'b' from TOPIC") and not session.warnings()
+    )
 
 
 def test_the_members_of_a_struct_are_not_taken_for_the_fields_of_the_topic(session_of):

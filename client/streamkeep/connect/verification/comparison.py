@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, closing
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import NamedTuple
 
 from streamkeep.admin.admin import ClusterAdmin
@@ -206,19 +207,23 @@ async def _with_older_forms(
     decoder: SchemaDecoder,
 ) -> list[Change]:
     """Replace the changes of the records that the sink has written before their schema got a newer version.
-    Their rows match them only as their own schema has them.
+    Their rows match them only as the version that was then the newest has them.
     """
 
     def unmatched(candidates: Sequence[Change]) -> set[int | None]:
         return {record.offset for key, digest, record in candidates if not ledger.has_row(key, digest)}
 
     offsets = unmatched(changes)
-    own = [it for each in records if each.offset in offsets and (it := decoder.as_written(each)) is not None]
-    older = await table.changes(own) if own else []
-    offsets = {each.record.offset for each in older} - unmatched(older)
-    older = [each for each in older if each.record.offset in offsets]
+    forms = [decoder.older_forms(each) for each in records if each.offset in offsets]
+    older: list[Change] = []
+    for attempt in zip_longest(*forms):
+        tried = await table.changes([each for each in attempt if each and each.offset in offsets])
+        matched = {each.record.offset for each in tried} - unmatched(tried)
+        older += [each for each in tried if each.record.offset in matched]
+        offsets -= matched
     ledger.add_older_forms((key, digest) for key, digest, _ in older)
-    kept = [each for each in changes if each.record.offset not in offsets]
+    replaced = {each.record.offset for each in older}
+    kept = [each for each in changes if each.record.offset not in replaced]
     return sorted([*kept, *older], key=lambda each: each.record.offset or 0)
 
 

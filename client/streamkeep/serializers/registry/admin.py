@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from msgspec.structs import replace
 
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry.client import (
+    _SHORTEST_PAGE,
     LATEST,
     NotRegisteredError,
     Place,
@@ -30,13 +31,9 @@ from streamkeep.serializers.registry.client import (
 
 __all__ = ["LATEST", "Config", "Place", "RegistryAdmin", "Version"]
 
-T = TypeVar("T")
 Config = dict[str, Any]
 """A subject's or the registry's settings, named as in a request to change them, such as `compatibility`."""
 
-_SHORTEST_PAGE = 100
-"""A list with fewer items is taken to be complete. Registries cut long lists short without saying so."""
-_APICURIO_PAGE = 1_000
 _SCHEMAS_PAGE = 1_000
 _NO_SUCH_PATH = (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
 
@@ -47,13 +44,6 @@ class RegistryAdmin(RegistryClient):
     def subjects(self, *, deleted: bool = False) -> list[str]:
         """Return the names of the subjects; with `deleted`, also of those that are soft-deleted."""
         return sorted(self._listed("/subjects", str, deleted=deleted))
-
-    def version_numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
-        """Return the numbers of a subject's versions, or none if there is no such subject."""
-        try:
-            return sorted(self._listed(f"{_subject_path(subject)}/versions", int, deleted=deleted))
-        except NotRegisteredError:
-            return []
 
     def versions(
         self, subject: str, *, deleted: bool = False, known: Mapping[Place, Version] | None = None
@@ -187,21 +177,6 @@ class RegistryAdmin(RegistryClient):
             return _as(dict[str, Any], self._request("GET", _setting_path(kind, subject)))
         except NotRegisteredError:
             return {}
-
-    def _listed(self, path: str, kind: type[T], **options: bool) -> set[T]:
-        found: set[T] = set()
-        while True:
-            answer = self._request("GET", _url(path, **options, offset=len(found)))
-            page = {_as(kind, each) for each in _as(list[Any], answer)}
-            if page == found and len(page) == _APICURIO_PAGE:
-                raise SchemaRegistryError(
-                    f"the schema registry at {self.url} lists {len(page):,} items for {path} and ignores "
-                    "the offset, so there may be more",
-                    advice="Raise its limit, which is apicurio.ccompat.max-subjects in Apicurio Registry.",
-                )
-            if page <= found or len(page) < _SHORTEST_PAGE:
-                return found | page
-            found |= page
 
 
 def _config_of(answer: Mapping[str, Any]) -> Config:

@@ -19,7 +19,7 @@ from streamkeep.schema_formats import Schema
 from streamkeep.schema_formats.avro.parsing import read_schema
 from streamkeep.schema_formats.avro.types import Type
 from streamkeep.serializers.registry.avro_resolving import Resolver, widened, with_mixed_unions
-from streamkeep.serializers.registry.avro_unions import Brancher
+from streamkeep.serializers.registry.avro_unions import Brancher, note_read
 from streamkeep.serializers.registry.avro_wire import Codec, Definition, ForReading, ForWriting
 
 _CONVERTING_TYPE = re.compile(r'"(float|double|logicalType)"')
@@ -56,6 +56,7 @@ class AvroFormat:
 
     def _read_as(self, reader: Type) -> None:
         self._resolve = Resolver(self._mixed).converter(self.type, reader)
+        self._unread: Type | None = reader
         definition = Definition(reader, is_anonymous=True)
         self.column_type: ColumnType = avro_type(definition.schema, definition.named)
 
@@ -66,7 +67,10 @@ class AvroFormat:
     def encode(self, value: Any) -> bytes:
         """Encode a value. Raises ValueError if it does not match the schema or cannot be stored exactly."""
         try:
-            self._writing.validate(value)  # The writer alone would accept an int of 40 bits.
+            try:
+                self._writing.validate(value)  # The writer alone would accept an int of 40 bits.
+            except ValueError:
+                self._writing.validate(value := self._brancher.marked(value, self.type))
             if self.is_raw:
                 return bytes(value)
             data = self._writing.write(self._brancher.named(value, self.type))
@@ -80,6 +84,9 @@ class AvroFormat:
         """Decode a value. A time that `datetime` cannot hold is returned as the stored integer."""
         if self.is_raw:
             return payload
+        if (reader := self._unread) is not None:
+            note_read(reader)
+            self._unread = None
         source = BytesIO(payload)
         try:
             value = self._resolve(self._reading.read(source))

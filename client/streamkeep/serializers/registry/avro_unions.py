@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import partial, reduce
 from itertools import product, starmap
 from typing import Any
 
-from streamkeep.datatypes.branches import Branch, in_branch
-from streamkeep.schema_formats.avro.types import Type
+from streamkeep.datatypes.branches import Branch, in_branch, without_branch
+from streamkeep.schema_formats.avro.types import Field, Type
 from streamkeep.serializers.registry.avro_wire import Codec, ForWriting, is_mixed
 from streamkeep_common.client_log import get_logger
 
@@ -27,10 +27,29 @@ _ALSO_TAKEN_BY = {
     **dict.fromkeys(_BYTES, (*_BYTES, "array")),
 }
 """The kinds of branches to which fastavro may write a value of each kind."""
+_read_types: dict[str, set[tuple[str, ...]]] = {}
+"""The branches of each type that this process has decoded, by the name of the field that has it.
+
+A plain scalar cannot tell where it came from, and is seldom written by the serializer that read it.
+"""
 
 
 def branch_name(branch: Type) -> str:
     return branch.name or branch.kind
+
+
+def note_read(root: Type) -> None:
+    """Note that the program gets values of this type, so that writing them to other unions can warn."""
+    pending, seen = [("", root)], set()
+    while pending:
+        field, kind = pending.pop()
+        branches = kind.members if kind.kind == "union" else [kind]
+        _read_types.setdefault(field, set()).add(tuple(map(branch_name, branches)))
+        for each in branches:
+            pending += [(field, item) for item in each.members]
+            if each not in seen:
+                seen.add(each)
+                pending += [(name, it.type) for name, it in each.fields.items()]
 
 
 def marker(union: Type, branch: Type) -> Callable[[Any], Any] | None:
@@ -107,27 +126,85 @@ class Brancher:
         self._codecs: dict[Type, Codec] = {}
         self._doubted: set[Type] = set()
 
-    def named(self, value: Any, kind: Type) -> Any:
-        """`value` must be valid."""
+    def named(self, value: Any, kind: Type, field: Field | None = None) -> Any:
+        """`value` must be valid. `field` is the innermost one that has it."""
         if kind not in self._mixed or value is None:
             return value
         if kind.kind == "union":
-            return self._union(value, kind)
+            return self._union(value, kind, field)
         if kind.kind == "array":
-            return [self.named(each, kind.members[0]) for each in value]
+            return [self.named(each, kind.members[0], field) for each in value]
         if kind.kind == "map":
-            return {key: self.named(each, kind.members[0]) for key, each in value.items()}
+            return {key: self.named(each, kind.members[0], field) for key, each in value.items()}
         fields = kind.fields
-        return {key: self.named(it, fields[key].type) if key in fields else it for key, it in value.items()}
+        return {
+            key: self.named(it, fields[key].type, fields[key]) if key in fields else it
+            for key, it in value.items()
+        }
 
-    def _union(self, value: Any, union: Type) -> Any:
+    def marked(self, value: Any, kind: Type) -> Any:
+        """Replace `(branch, value)` by a value that remembers the branch, where fastavro's validation does
+        not know that notation: for enums, fixed types, logical types, maps and arrays.
+        """
+        if kind not in self._mixed:
+            return value
+        if kind.kind == "union":
+            return self._marked_union(value, kind)
+        if kind.kind == "array":
+            return [self.marked(it, *kind.members) for it in value] if isinstance(value, list) else value
+        if not isinstance(value, Mapping):
+            return value
+        types = (
+            dict.fromkeys(value, *kind.members)
+            if kind.members
+            else {name: it.type for name, it in kind.fields.items()}
+        )
+        parts = {key: self.marked(it, types[key]) if key in types else it for key, it in value.items()}
+        return in_branch(parts, value.avro_branch) if isinstance(value, Branch) else parts
+
+    def _marked_union(self, value: Any, union: Type) -> Any:
+        if not (isinstance(value, tuple) and len(value) == 2):
+            return reduce(self.marked, union.members, value)
+        branch = next((each for each in union.members if branch_name(each) == value[0]), None)
+        if branch is None or not self._fits(item := self.marked(value[1], branch), branch):
+            return value
+        if branch.kind == "array":
+            return list(item)
+        is_known = branch.kind == "record" or not (branch.name or branch.members or branch.logical_type)
+        return (value[0], item) if is_known else in_branch(without_branch(item), value[0])
+
+    def _union(self, value: Any, union: Type, field: Field | None) -> Any:
         if isinstance(value, tuple):
             name, value = value
             branch = next((each for each in union.members if branch_name(each) == name), None)
-            return name, value if branch is None else self.named(value, branch)
+            return name, value if branch is None else self.named(value, branch, field)
         if (branch := self._remembered(value, union) or self._usual(value, union)) is None:
+            self._check_scalar(value, union, field)
             return value
-        return branch_name(branch), self.named(value, branch)
+        return branch_name(branch), self.named(value, branch, field)
+
+    def _check_scalar(self, value: Any, union: Type, field: Field | None) -> None:
+        """Warn if a scalar may have been read as another branch than the one that fastavro will choose."""
+        if union in self._doubted or not is_mixed(union):
+            return
+        own = {branch_name(each): each for each in union.members}
+        names = [field.name, *field.aliases] if field else [""]
+        read = set().union(*(_read_types.get(each, ()) for each in names)) - {tuple(own)}
+        if not (read or isinstance(value, Branch)) or not (chosen := self._first_fit(value, union.members)):
+            return
+        if isinstance(value, Branch):
+            self._warn(union, f"was read as {value.avro_branch}, which it cannot be here", chosen)
+            return
+        for branches in sorted(read):
+            was = self._first_fit(value, [own[each] for each in branches if each in own])
+            if was is not None and was is not chosen:
+                self._warn(union, f"may have been read as {branch_name(was)}", chosen)
+
+    def _first_fit(self, value: Any, branches: list[Type]) -> Type | None:
+        """Return the branch that fastavro chooses for a scalar."""
+        fitting = [each for each in branches if _is_taken(value, [self._codec(each)])]
+        doubles = [each for each in fitting if each.kind == "double" and fitting[0].kind == "float"]
+        return next(iter(doubles or fitting), None)
 
     def _remembered(self, value: Any, union: Type) -> Type | None:
         if not isinstance(value, Branch):
@@ -152,21 +229,27 @@ class Brancher:
         chosen = max(fitting, key=lambda it: (it.kind == "map", len(it.fields.keys() & value.keys())))
         names = list(map(branch_name, fitting))
         was = value.avro_branch if isinstance(value, Branch) else ""
-        if (len(names) > 1 or (was and is_mixed(union))) and union not in self._doubted:
-            self._doubted.add(union)
+        if len(names) > 1 or (was and is_mixed(union)):
             problem = f"was read as {was}, which it cannot be here" if was else f"fits {' and '.join(names)}"
+            self._warn(union, problem, chosen)
+        return chosen
+
+    def _warn(self, union: Type, problem: str, chosen: Type) -> None:
+        if union not in self._doubted:
+            self._doubted.add(union)
             _logger.warning(
                 "an Avro value %s, and is written as %s; to choose a branch, pass (NAME, value), or read "
                 "the value with a serializer whose `schema` has this union",
                 problem,
                 branch_name(chosen),
             )
-        return chosen
 
-    def _fits(self, value: Any, branch: Type) -> bool:
+    def _codec(self, branch: Type) -> Codec:
         if branch not in self._codecs:
             self._codecs[branch] = Codec(ForWriting(branch))
+        return self._codecs[branch]
+
+    def _fits(self, value: Any, branch: Type) -> bool:
         is_record = branch.kind == "record" and isinstance(value, Mapping)
-        return (not is_record or value.keys() - {"-type"} <= branch.fields.keys()) and self._codecs[
-            branch
-        ].fits(value)
+        has_known_fields = not is_record or value.keys() - {"-type"} <= branch.fields.keys()
+        return has_known_fields and self._codec(branch).fits(value)

@@ -34,6 +34,9 @@ _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 _NOT_FOUND_CODES = range(40_400, 40_500)
 """The registry's codes for a missing subject, version or schema. A wrong URL gives a plain 404 instead."""
 _TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+_SHORTEST_PAGE = 100
+"""A list with fewer items is taken to be complete. Registries cut long lists short without saying so."""
+_APICURIO_PAGE = 1_000
 _NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER",)
 """The reasons that OpenSSL gives if a server answers the TLS handshake in plain text."""
 
@@ -166,6 +169,28 @@ class RegistryClient:
         """Return one version. `deleted` must say whether it is soft-deleted."""
         answer = self._call("GET", _url(f"{_subject_path(subject)}/versions/{version}", deleted=deleted))
         return _version_of({**answer, "subject": subject, "deleted": deleted})
+
+    def version_numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
+        """Return the numbers of a subject's versions, or none if there is no such subject."""
+        try:
+            return sorted(self._listed(f"{_subject_path(subject)}/versions", int, deleted=deleted))
+        except NotRegisteredError:
+            return []
+
+    def _listed(self, path: str, kind: type[T], **options: bool) -> set[T]:
+        found: set[T] = set()
+        while True:
+            answer = self._request("GET", _url(path, **options, offset=len(found)))
+            page = {_as(kind, each) for each in _as(list[Any], answer)}
+            if page == found and len(page) == _APICURIO_PAGE:
+                raise SchemaRegistryError(
+                    f"the schema registry at {self.url} lists {len(page):,} items for {path} and ignores "
+                    "the offset, so there may be more",
+                    advice="Raise its limit, which is apicurio.ccompat.max-subjects in Apicurio Registry.",
+                )
+            if page <= found or len(page) < _SHORTEST_PAGE:
+                return found | page
+            found |= page
 
     def places(self, schema_id: int, *, deleted: bool = False) -> list[Place]:
         """Return the versions that have the schema with this id."""

@@ -38,9 +38,19 @@ class History:
     """Finds the newest version for the schemas of a topic's keys or values, as `part` says.
 
     `warn` is told once of each schema whose records keep their own form although there is a newer one.
+    A `version` counts as the newest, even if it has been deleted.
     """
 
-    def __init__(self, client: RegistryClient, topic: str, part: str, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        client: RegistryClient,
+        topic: str,
+        part: str,
+        warn: Callable[[str], None],
+        version: int | None = None,
+    ) -> None:
+        self._version = version
+        self._versions: dict[str, list[int]] = {}
         self._client = client
         self._topic, self._part = topic, part
         self._warn = warn
@@ -56,10 +66,20 @@ class History:
             return None
         return found[0] if found else None
 
+    def versions(self) -> list[int]:
+        """Return the numbers of all versions that the subjects met so far have had. It blocks."""
+        for subject in self.newest.keys() - self._versions.keys():
+            self._versions[subject] = self._client.version_numbers(subject, deleted=True)
+        return sorted({each for numbers in self._versions.values() for each in numbers})
+
     def _newer(self, place: Place, schema_id: int) -> Version | None:
         if place.subject not in self.newest or self.newest[place.subject].version < place.version:
             try:
-                self.newest[place.subject] = self._client.version(place.subject)
+                self.newest[place.subject] = (
+                    self._client.version(place.subject)
+                    if self._version is None
+                    else self._client.version(place.subject, self._version, deleted=True)
+                )
             except NotRegisteredError:  # The subject is deleted.
                 return None
         newest = self.newest[place.subject]

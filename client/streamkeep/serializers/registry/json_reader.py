@@ -45,6 +45,10 @@ class JsonReader(RegistrySerializer):
         while ids := sorted(self._unknown_ids(values))[:MAX_LOOKUPS]:
             await self._look_up({each: partial(self._load_decoder, each) for each in ids})
 
+    def followed_versions(self) -> list[int]:
+        """Return the versions that may once have been the newest for the data that it has read. It blocks."""
+        return self._history.versions() if self._history else []
+
     def to_json(self, data: bytes) -> tuple[ColumnType, bytes]:
         """Return a value's column type, and the value as JSON from which that type loses nothing."""
         reader = self._reader(data)

@@ -158,16 +158,18 @@ class RegistrySerializer:
         column_type, value = self._reader(data).typed(data[PREFIX_BYTES:])
         return column_type, with_branch_fields(value)
 
-    def _following(self, topic: str, part: str, warn: Callable[[str], None]) -> Self:
+    def _following(
+        self, topic: str, part: str, warn: Callable[[str], None], version: int | None = None
+    ) -> Self:
         """Return a serializer that reads a topic's keys or values, as `part` says, with the names and the
-        defaults of their subject's newest version. One that has a reader's schema keeps to that.
+        defaults of their subject's newest version, or of `version`. One with a reader's schema keeps to that.
         """
         if self._format is not None:
             return self
         follower = object.__new__(type(self))  # `copy` would use `__reduce__`, which calls the constructor.
         vars(follower).update(vars(self))
         follower._decoders, follower._lookups, follower._awaited_ids = {}, {}, set()
-        follower._history = History(self._client, topic, part, warn)
+        follower._history = History(self._client, topic, part, warn, version)
         return follower
 
     def _reader(self, data: bytes) -> Reader:
