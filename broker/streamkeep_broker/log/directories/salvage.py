@@ -6,8 +6,10 @@ Blocking.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain, pairwise
 from pathlib import Path
 
 from streamkeep_broker.log.directories.journal_view import JournalView
@@ -20,13 +22,11 @@ from streamkeep_broker.log.recovery.checkpoints import BEGINNING, read_checkpoin
 from streamkeep_broker.log.segment.files import (
     FULL_TRUNCATION_NAME,
     LOG_SUFFIX,
-    MAX_OFFSET,
     REPLACE_NAME,
     START_SUFFIX,
     offset_of,
-    offset_path,
 )
-from streamkeep_common.records.frame import ABORT, CONTROL, TRANSACTIONAL
+from streamkeep_common.records.frame import ABORT, COMPACTED, CONTROL, TRANSACTIONAL
 from streamkeep_common.seams import Disk
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 
@@ -124,7 +124,7 @@ class Salvage:
 class JournalSalvage(Salvage):
     """The batches of one log that are intact in a damaged journal, but are not in the log's `directory`.
 
-    The log may since have been copied from a replica, or have taken other records at the same offsets.
+    The log may since have been copied from a replica, compacted, or given other records at the same offsets.
     Raises OSError, or ValueError if the journal is unreadable or the directory is not named like a log.
     """
 
@@ -143,21 +143,55 @@ class JournalSalvage(Salvage):
         self.undecided = 0
         self._left_out = set()
         self._survey()
-        self._left_out.update(self._stored_in(disk, directory, names))
+        self._left_out.update(self._stored_in(_intact_batches(disk, directory, names)))
+        self._unmarked = self._unmarked_in(_intact_batches(disk, directory, names))
+
+    def committed(self) -> Iterator[RecordBatch]:
+        """Also yield the log's own batches whose commit marker only the journal has."""
+        return merge(self._unmarked, super().committed(), key=_base_of)
 
     def _batches(self) -> Iterator[RecordBatch]:
         return iter(self._found)
 
-    def _stored_in(self, disk: Disk, directory: Path, names: list[str]) -> Iterator[int]:
-        """Yield the base offsets of the journal's batches that the log has too."""
-        found = {batch.base_offset: batch for batch in self._found}
-        bases = sorted(base for name in names if (base := offset_of(name, LOG_SUFFIX)) is not None)
-        journals = JournalView(disk)
-        for base, end in pairwise([*bases, MAX_OFFSET]):
-            if found and end > self._found[0].base_offset and base < self.end_offset:
-                for item in read_segment(disk, offset_path(directory, base, LOG_SUFFIX), journals):
-                    if isinstance(item, StoredBatch) and found.get(item.batch.base_offset) == item.batch:
-                        yield item.batch.base_offset
+    def _stored_in(self, log: Iterable[RecordBatch]) -> Iterator[int]:
+        """Yield the base offsets of the journal's batches that the log has too, or has compacted."""
+        bases = [batch.base_offset for batch in self._found]
+        for stored in log if bases else ():
+            covered = slice(bisect_left(bases, stored.base_offset), bisect_left(bases, _end_of(stored)))
+            for batch in self._found[covered]:
+                is_compacted = stored.leader_flags & COMPACTED and stored.leader_epoch == batch.leader_epoch
+                if is_compacted or stored == batch:
+                    yield batch.base_offset
+
+    def _unmarked_in(self, log: Iterable[RecordBatch]) -> list[RecordBatch]:
+        """Return the batches that the journal commits, but that are hanging or aborted in the log."""
+        commits = {  # a marker's epoch is one more than its transaction's
+            (batch.producer_id, batch.producer_epoch - 1)
+            for batch in self._found
+            if batch.attributes & CONTROL and not batch.attributes & ABORT
+        }
+        unfinished: dict[int, list[RecordBatch]] = {}
+        aborted: list[RecordBatch] = []
+        for batch in log if commits else ():
+            if batch.attributes & CONTROL:
+                ended = unfinished.pop(batch.producer_id, [])
+                if batch.attributes & ABORT:
+                    aborted += ended
+            elif (
+                batch.attributes & TRANSACTIONAL
+                and (batch.producer_id, batch.producer_epoch) in commits
+                and not batch.leader_flags & COMPACTED  # compaction keeps only committed records
+            ):
+                unfinished.setdefault(batch.producer_id, []).append(batch)
+        return sorted(chain(aborted, *unfinished.values()), key=_base_of)
+
+
+def _intact_batches(disk: Disk, directory: Path, names: list[str]) -> Iterator[RecordBatch]:
+    journals = JournalView(disk)
+    for name in sorted(names):
+        if offset_of(name, LOG_SUFFIX) is not None:
+            items = read_segment(disk, directory / name, journals)
+            yield from (item.batch for item in items if isinstance(item, StoredBatch))
 
 
 def _journaled_batches(disk: Disk, journal: Path, key: Key) -> list[RecordBatch]:
@@ -174,6 +208,10 @@ def _journaled_batches(disk: Disk, journal: Path, key: Key) -> list[RecordBatch]
                 batches.pop()
             batches.append(batch)
     return batches
+
+
+def _base_of(batch: RecordBatch) -> int:
+    return batch.base_offset
 
 
 def _end_of(batch: RecordBatch) -> int:
