@@ -88,11 +88,13 @@ def _check_memory(settings: BrokerSettings, limit_bytes: int | None) -> None:
         _logger.log(
             logging.WARNING if limit_bytes < needed else logging.INFO,
             "the broker needs up to %d MiB (%d MiB with tiered storage and work queues), is limited to "
-            "%d MiB and may be killed under load; raise the limit or lower max_in_flight_bytes (now %d MiB)",
+            "%d MiB and may be killed under load; raise the limit, or lower max_in_flight_bytes (now %d MiB) "
+            "or journal_bytes (now %d MiB)",
             needed // MIB,
             most // MIB,
             limit_bytes // MIB,
             settings.max_in_flight_bytes // MIB,
+            settings.journal_bytes // MIB,
         )
 
 

@@ -11,6 +11,9 @@ OWN_BYTES = 128 * MIB
 REQUEST_COPIES = 3
 """A request in flight is held as it was received, as it was parsed, and on its way to the followers."""
 
+JOURNAL_COPIES = 2
+"""At startup, before any request, one journal at a time is held as it was read and as its entries."""
+
 KAFKA_CACHE_BYTES = 32 * MIB
 QUEUES_BYTES = 128 * MIB
 
@@ -21,4 +24,5 @@ def needed_bytes(settings: BrokerSettings, *, is_tiered: bool = False, has_queue
     needed = OWN_BYTES + REQUEST_COPIES * in_flight_bytes + settings.compaction_map_bytes
     if any(each.protocol == "kafka" for each in settings.listeners):
         needed += KAFKA_CACHE_BYTES + in_flight_bytes // 2
-    return needed + is_tiered * settings.tier_cache_bytes + has_queues * QUEUES_BYTES
+    needed += is_tiered * settings.tier_cache_bytes + has_queues * QUEUES_BYTES
+    return max(needed, OWN_BYTES + JOURNAL_COPIES * settings.journal_bytes)

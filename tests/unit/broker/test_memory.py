@@ -19,3 +19,8 @@ def test_the_formula_counts_the_buffers_that_the_broker_has():
 def test_the_sizing_guide_gives_the_formulas_result_for_the_defaults():
     settings = BrokerSettings.of({"id": "1", "data_dirs": "/data"})
     assert f"**{needed_bytes(settings) // MIB} MiB**" in SIZING.read_text()
+
+
+def test_the_formula_covers_the_replay_of_a_large_journal():
+    settings = BrokerSettings.of({"id": "1", "data_dirs": "/data", "journal_bytes": "1GiB"})
+    assert needed_bytes(settings) > 2 * settings.journal_bytes
