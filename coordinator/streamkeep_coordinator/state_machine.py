@@ -83,9 +83,9 @@ class MetadataMachine:
             )
         if returned:
             _logger.warning(
-                "%d partitions are led again by their only replica, whose log directory has returned; it has "
-                "every acknowledged record unless its files were damaged, deleted or replaced by an older "
-                "copy: %s",
+                "acknowledged records may be lost: %d partitions are led again by their only replica, whose "
+                "log directory has returned, and the cluster cannot tell whether it is complete; records are "
+                "lost if it is an older copy, or if its files were damaged or deleted: %s",
                 len(returned),
                 _named(returned),
             )
