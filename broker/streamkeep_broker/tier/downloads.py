@@ -80,6 +80,10 @@ class Downloads:
         """Why the bucket did not serve the last download, if that was recently. Damage is no outage."""
         return self._problem if self._clock.monotonic() < self._outage_until_s else ""
 
+    def end_outage(self) -> None:
+        """Stop reporting the last failure, since the bucket works again or has been replaced."""
+        self._outage_until_s = 0.0
+
     async def stop(self) -> None:
         self._is_stopped = True
         if self._timer is not None:

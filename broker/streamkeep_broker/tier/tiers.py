@@ -213,8 +213,10 @@ class Tiers:
                         AlterTiersRequest(url=store.url, folder=store.folder, marker=name)
                     )
             elif store is not None:
-                name = ""
+                name, was_unusable = "", bool(self.store.problem)
                 await self.store.check_marker()
+                if was_unusable and not self.store.problem:
+                    self.downloads.end_outage()
             for _ in range(round(MARKER_CHECK_S / MARKER_RETRY_S)):  # another request may find a problem
                 if await self._check.wait(MARKER_RETRY_S) or self.store.problem:
                     break

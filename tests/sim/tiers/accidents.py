@@ -408,6 +408,21 @@ async def a_lost_bucket_is_replaced_with_what_the_disks_have(world):
     await goes_on(world, start=100)
 
 
+async def the_failed_downloads_from_a_lost_bucket_do_not_count_against_the_next(world):
+    await world.create(T, local_retention_bytes="-1", segment_bytes="1000000")
+    await world.write(T, 5)
+    await world.until(lambda: world.pointer(T).end_offset == 5, "an upload")
+    world.bucket.is_down = True
+    await elect(world, world.leader(T) % 3 + 1)
+    await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+    await world.until(lambda: world.brokers()[world.leader(T)].tiers.downloads.outage, "a download fails")
+    for key in list(world.bucket.objects):
+        world.lose(key)
+    world.bucket.is_down = False
+    await world.admin.enable_tier(world.bucket.url, lost=True, timeout_ms=5_000)
+    await world.read_all(T)
+
+
 async def nothing_is_uploaded_into_an_empty_mount_point(world):
     await offloaded(world)
     mounted = dict(world.bucket.objects)
@@ -479,6 +494,7 @@ ACCIDENTS = (
     a_repair_keeps_the_objects_around_those_that_are_gone,
     a_lost_manifest_or_marker_loses_no_record,
     a_lost_bucket_is_replaced_with_what_the_disks_have,
+    the_failed_downloads_from_a_lost_bucket_do_not_count_against_the_next,
     nothing_is_uploaded_into_an_empty_mount_point,
     a_deleted_topic_that_cannot_leave_the_bucket_is_reported,
     recent_records_are_found_by_epoch_and_time_without_the_bucket,
