@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import os
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -42,20 +41,6 @@ def at_fork(**hooks: Callable[[], object]) -> None:
     """Like `os.register_at_fork`. Does nothing on a system without fork."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(**hooks)
-
-
-def native_thread_names() -> set[str] | None:
-    """Return the names that C libraries have given their running threads, or None if that is unknown."""
-    tasks, names = Path("/proc/self/task"), set()
-    pythons = {str(each.native_id) for each in threading.enumerate()}
-    try:
-        inherited = Path("/proc/self/comm").read_bytes()
-        for number in {each.name for each in tasks.iterdir()} - pythons:
-            with suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
-                names.add((tasks / number / "comm").read_bytes())
-    except OSError:
-        return None
-    return {each.decode(errors="replace").strip() for each in names - {inherited}}
 
 
 def require_real_threads() -> None:

@@ -16,10 +16,9 @@ that loop and returns. Consumers receive records from it a batch at a time.
 
 Ctrl-C interrupts any wait immediately. Records that `send` has accepted are still delivered, when the `with`
 block ends or by `flush` or `close`. At exit, the interpreter waits one second for them and issues a
-ResourceWarning for each unclosed client. If a process forks while a client is in use, every call in the child
+ResourceWarning for each unclosed client. If a process forks after using this package, every call in the child
 raises RuntimeError, so start processes with the 'spawn' method. A client that was only constructed before the
-fork works after it, and on Linux the parent may have used others that it has closed. Under gevent's or
-eventlet's monkey patching, the first call raises RuntimeError.
+fork works after it. Under gevent's or eventlet's monkey patching, the first call raises RuntimeError.
 
 Inside a coroutine, these calls block the program's own event loop. Use `streamkeep` there instead.
 """

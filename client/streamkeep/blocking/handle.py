@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
@@ -38,20 +37,12 @@ class OwnedResource:
         self._is_taken = False
         self._is_over = False
         self._closing: asyncio.Task[None] | None = None
-        self._closer_pid: int | None = None
-
-    @property
-    def was_closed_by_parent(self) -> bool:
-        """Whether it was closed before a fork, and so belongs to an event loop that does not run here."""
-        return self._closer_pid is not None and self._closer_pid != os.getpid()
 
     def take(self) -> None:
         """Mark the wrapped asyncio client as in use, so that it is closed at exit. Repeated calls do nothing.
 
         Raises RuntimeError if the background event loop no longer exists, as after a fork.
         """
-        if self.was_closed_by_parent:
-            raise RuntimeError("this process was forked after its parent closed this client; use a new one")
         if not (self._is_taken or self._is_over):
             PORTAL.register(self)
             self._is_taken = True
@@ -60,7 +51,7 @@ class OwnedResource:
         """Record that the application is closing the asyncio object, so that it needs no automatic
         cleanup.
         """
-        self._is_over, self._closer_pid = True, os.getpid()
+        self._is_over = True
         PORTAL.unregister(self)
 
     def abandon(self) -> None:
@@ -141,7 +132,7 @@ class Handle(ABC):
         """Run `close` on the background event loop and wait for it. Does nothing if that loop no longer
         exists, as after a fork or at interpreter exit.
         """
-        if not (PORTAL.lost or self._taken().was_closed_by_parent):
+        if not PORTAL.lost:
             PORTAL.check_holds_no_lock()
             self._taken().end()
             PORTAL.call(partial(close, *args, **kwargs))

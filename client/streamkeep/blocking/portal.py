@@ -18,7 +18,6 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 from streamkeep.blocking.loop_call import call_on
 from streamkeep_common import client_log
 from streamkeep_common.platforms import at_fork, require_real_threads
-from streamkeep_common.seams.real.grpc_forks import GRPC_USE
 from streamkeep_common.tasks import start_task
 
 T = TypeVar("T")
@@ -35,8 +34,8 @@ code, and is abandoned.
 
 _FORKED = (
     "this process was forked after streamkeep.blocking had been used in its parent, and neither its thread "
-    "nor gRPC survives a fork; start the process with the 'spawn' method, let the parent only construct "
-    "clients, or (on Linux) close all of them before the fork"
+    "nor gRPC survives a fork, even if all clients are closed; start the process with the 'spawn' method, or "
+    "let the parent only construct clients"
 )
 _ENDED = "the interpreter is shutting down: streamkeep.blocking can no longer be used"
 _ITSELF = "streamkeep.blocking was called from its own thread, where it would wait for itself"
@@ -71,8 +70,6 @@ class Portal:
         """The reason why the loop can no longer be used, or empty while it can."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._parents_loops: list[asyncio.AbstractEventLoop] = []
-        """Kept after a fork, because finalizing one could disturb the selector that the parent shares."""
         self._starting = threading.Lock()
         self._resources: dict[LoopResource, None] = {}
         self._guards: dict[int, weakref.ref[threading.Condition]] = {}
@@ -154,15 +151,11 @@ class Portal:
     # --- fork and exit ---
 
     def forget(self) -> None:
-        """Called in a child process after a fork, where the event loop's thread does not exist. If the parent
-        had closed everything, the next call starts a new one. Otherwise all calls raise RuntimeError.
+        """Make all further blocking calls raise RuntimeError. Called in a child process after a fork, where
+        the event loop's thread does not exist.
         """
         self._starting = threading.Lock()
         if self._loop is None or self.lost:
-            return
-        if not (self._resources or GRPC_USE.is_inherited):
-            self._parents_loops.append(self._loop)
-            self._loop = self._thread = None
             return
         self.lost = _FORKED
         for resource in self._resources:

@@ -78,45 +78,6 @@ def test_clients_that_were_constructed_before_a_fork_work_with_identities_of_the
     assert output_of(PRELOADED, cluster.bootstrap, cluster.topic(partitions=1)) == ["0 0"]
 
 
-FORKED_AFTER_A_CLOSE = """
-import asyncio, os, signal, sys
-import streamkeep
-from streamkeep.blocking import Client, Producer
-bootstrap, topic, parent = sys.argv[1:]
-producer, shared = Producer(bootstrap), Client(bootstrap)
-earlier = Producer(shared if parent == "open" else bootstrap)
-
-async def send():
-    async with streamkeep.Producer(bootstrap) as own:
-        await own.send_and_wait(topic, b"")
-
-if parent == "asyncio":
-    asyncio.run(send())
-else:
-    with earlier:
-        earlier.send_and_wait(topic, b"")
-for _ in range(2):
-    if not os.fork():
-        signal.alarm(50)
-        try:
-            earlier.close()
-            with shared, producer:
-                producer.send_and_wait(topic, b"")
-        except RuntimeError:
-            os._exit(7)
-        os._exit(0)
-print(*(os.waitstatus_to_exitcode(os.wait()[1]) for _ in range(2)))
-asyncio.run(send())
-shared.close()
-"""
-
-
-@pytest.mark.parametrize("parent", ["blocking", "asyncio", "open"])
-def test_forked_children_work_only_if_their_parent_has_closed_its_clients(cluster, parent):
-    codes = "0 0" if sys.platform == "linux" and parent != "open" else "7 7"
-    assert output_of(FORKED_AFTER_A_CLOSE, cluster.bootstrap, cluster.topic(partitions=1), parent) == [codes]
-
-
 FORKED_AFTER_A_SEND = """
 import asyncio, os, sys
 from streamkeep import Producer

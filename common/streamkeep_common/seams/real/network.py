@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from typing import ClassVar
 
 # gRPC's C core reads its log verbosity at import. Every relevant failure reaches Streamkeep as a status, and
 # a user can set the variable for debugging.
@@ -15,7 +16,6 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from streamkeep_common.platforms import require_real_threads
 from streamkeep_common.seams.network import ByteHandler, Channel, Listener, Service
-from streamkeep_common.seams.real.grpc_forks import GRPC_USE
 from streamkeep_common.seams.real.grpc_poller import choose_poller, hide_poller_errors
 from streamkeep_common.seams.tcp.byte_streams import listen_for_bytes
 from streamkeep_common.seams.tls.accepting import ServerTls
@@ -29,21 +29,22 @@ from streamkeep_common.seams.real.network_client import GrpcChannel  # noqa: E40
 class GrpcNetwork:
     """A `seams.Network` on gRPC.
 
-    It cannot be used in a fork of a process in which gRPC was running. gRPC's C core does not work after
+    It cannot be used in a fork of a process that had already used gRPC. gRPC's C core does not work after
     that, even for objects that are created afterwards.
     """
+
+    _user_id: ClassVar[int | None] = None
+    """The pid of the process that first used gRPC. After a fork, this may be an ancestor's pid."""
 
     def __init__(self, tls: TlsContexts | None = None) -> None:
         """Create the network. If `tls` is given, every channel that it dials uses TLS."""
         self._tls = tls
-        GRPC_USE.check()
+        self._check_process()
 
     def dial(self, address: str) -> Channel:
         self._begin_use()
         hide_poller_errors()
-        channel = GrpcChannel(address, GRPC_USE.check, self._tls)
-        GRPC_USE.watch(channel)
-        return channel
+        return GrpcChannel(address, self._check_process, self._tls)
 
     async def serve(
         self, address: str, services: Sequence[Service], tls: ServerTls | None = None
@@ -59,9 +60,18 @@ class GrpcNetwork:
     @classmethod
     def check_usable(cls) -> None:
         """Raise RuntimeError if gRPC cannot work in this process."""
-        GRPC_USE.check()
+        cls._check_process()
         require_real_threads()
 
     def _begin_use(self) -> None:
         self.check_usable()
-        GRPC_USE.begin()
+        GrpcNetwork._user_id = os.getpid()
+
+    @classmethod
+    def _check_process(cls) -> None:
+        if cls._user_id not in (None, os.getpid()):
+            raise RuntimeError(
+                "this process was forked after its parent had used a Streamkeep client, and gRPC does not "
+                "survive a fork, even if that client is closed; start it with the 'spawn' method, or let the "
+                "parent only construct clients"
+            )

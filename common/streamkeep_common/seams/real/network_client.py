@@ -28,7 +28,7 @@ class GrpcChannel:
 
     def __init__(self, address: str, check_process: Callable[[], None], tls: TlsContexts | None) -> None:
         self._check_process = check_process
-        self.is_closed = False
+        self._closed = False
         self._channel = _dial(address, tls)
         self._unary: dict[str, grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]] = {}
 
@@ -53,12 +53,12 @@ class GrpcChannel:
         return GrpcClientStream(self._channel.stream_stream(method.path)(metadata=metadata), method)
 
     async def close(self) -> None:
-        self.is_closed = True
+        self._closed = True
         await self._channel.close()
 
     def _check_usable(self) -> None:
         self._check_process()
-        if self.is_closed:
+        if self._closed:
             raise RpcError(Status.CANCELLED, _CLOSED)
 
 
