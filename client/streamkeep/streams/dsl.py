@@ -449,7 +449,7 @@ class Table(Generic[K, V]):
         """Like `Stream.with_headers`, for the table's updates. The value of a deletion is None."""
         _check_step(function, "with_headers")
         step = self._graph.stateless(
-            self._partitioned(), "with_headers", stateless.WithHeaders, function, is_table=True
+            self._partitioned(), "with_headers", stateless.RowsWithHeaders, function, is_table=True
         )
         return Table(self._graph, step, self._read, self._stores)
 

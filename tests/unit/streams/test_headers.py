@@ -65,6 +65,18 @@ def test_a_step_sets_the_headers_of_rows_and_deletions():
         assert [each.headers for each in test.records("out")] == [(TRACE, TYPES), (("deleted", b"k"),)]
 
 
+@pytest.mark.parametrize("update", [None, {}, {"n": 2}], ids=["deletion", "raises", "invalid header"])
+def test_an_update_whose_headers_fail_leaves_no_outdated_row_downstream(update):
+    app = App("a", errors="dead")
+    app.table("in", key=str, value=dict).with_headers(lambda row: {"n": row.value["n"]}).to("out")
+    with app.test() as test:
+        test.send("in", {"n": "1"}, key="k")
+        test.send("in", update, key="k", headers=[TRACE])
+        results = [(each.value, each.headers) for each in test.records("out")]
+        assert results == [({"n": "1"}, (("n", b"1"),)), (None, ())]
+        assert len(test.records("dead")) == 1
+
+
 def test_invalid_headers_fail_only_their_record():
     app = App("a", errors="dead")
     app.stream("in", value=str).with_headers(lambda record: {"n": {"good": "1", "bad": 1}[record.value]}).to(

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
-from streamkeep.streams.engine.columns import Columns, group_indexes
+from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
@@ -97,6 +97,20 @@ class WithHeaders(Operator):
         batch, returned = self.call(self.step.config, batch, _records(batch))
         batch, headers = self.apply(header_pairs, batch, returned)
         self.emit(replace(batch, headers=headers))
+
+
+class RowsWithHeaders(Operator):
+    """Implements `with_headers` of a table. An update that fails becomes a deletion without headers."""
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        headers = self.call_for_rows(self._headers, batch, _records(batch)).values
+        values = [None if own is None else value for value, own in zip(batch.values, headers, strict=True)]
+        self.emit(replace(batch, values=values, headers=[own or () for own in headers]))
+
+    def _headers(self, record: Record[Any, Any]) -> Headers:
+        if isinstance(returned := self.step.config(record), NEEDS_AWAIT):
+            raise unrun_error(returned)
+        return header_pairs(returned)
 
 
 def _records(batch: Columns) -> list[Record[Any, Any]]:
