@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import threading
 import traceback
-from queue import SimpleQueue
+from _queue import SimpleQueue  # gevent replaces the one in `queue`, even if it leaves threads alone.
 
 THREAD_NAME = "streamkeep-logging"
 _FLUSH_S = 1.0

@@ -57,6 +57,16 @@ def require_real_threads() -> None:
             )
 
 
+def require_real_selectors() -> None:
+    """Raise RuntimeError if an event loop would wait through gevent, which ends the thread of an idle one."""
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    if is_patched is not None and is_patched("selectors"):
+        raise RuntimeError(
+            "Streamkeep runs an event loop in a thread, which cannot wait once gevent has patched "
+            "`selectors`; pass select=False as well as thread=False to patch_all"
+        )
+
+
 def flush_file(descriptor: int) -> None:
     """Make a file durable. On macOS, fsync alone leaves the data in the drive's cache."""
     if IS_UNIX and hasattr(fcntl, "F_FULLFSYNC"):

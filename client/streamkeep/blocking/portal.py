@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from streamkeep.blocking.loop_call import call_on
 from streamkeep_common import client_log
-from streamkeep_common.platforms import at_fork, require_real_threads
+from streamkeep_common.platforms import at_fork, require_real_selectors, require_real_threads
 from streamkeep_common.tasks import start_task
 
 T = TypeVar("T")
@@ -139,6 +139,7 @@ class Portal:
 
     def _start(self) -> asyncio.AbstractEventLoop:
         require_real_threads()
+        require_real_selectors()
         with self._starting:
             if self._loop is None:
                 loop = asyncio.new_event_loop()

@@ -6,10 +6,10 @@ import asyncio
 import concurrent.futures
 import contextvars
 import threading
+from _queue import SimpleQueue  # gevent replaces the one in `queue`, even if it leaves threads alone.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 T = TypeVar("T")

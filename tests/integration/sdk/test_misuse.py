@@ -125,3 +125,23 @@ for call in (blocking.Producer(bootstrap).start, lambda: asyncio.run(send()), la
 
 def test_gevent_is_refused_by_name(cluster):
     assert output_of(UNDER_GEVENT, cluster.bootstrap, cluster.topic()) == ["True"] * 3
+
+
+BESIDE_GEVENT = """
+import sys
+from gevent import monkey; monkey.patch_all(thread=False, select=sys.argv[3] == "select")
+from streamkeep.blocking import Producer, QueueConsumer
+bootstrap, topic = sys.argv[1:3]
+try:
+    with Producer(bootstrap) as producer, QueueConsumer(bootstrap, topic, queue=topic) as queue:
+        for _ in range(2):
+            producer.send_and_wait(topic, b"job")
+        queue.run(lambda job: print(job.value.decode()), until="empty")
+except RuntimeError as error:
+    print("gevent" in str(error))
+"""
+
+
+@pytest.mark.parametrize(("patched", "output"), [("select", ["True"]), ("sockets", ["job", "job"])])
+def test_gevent_with_real_threads_works_or_is_refused_by_name(cluster, patched, output):
+    assert output_of(BESIDE_GEVENT, cluster.bootstrap, cluster.topic(partitions=1), patched) == output

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from _queue import SimpleQueue  # gevent replaces the one in `queue`, even if it leaves threads alone.
 from collections import deque
 from collections.abc import Callable
-from queue import SimpleQueue
 from typing import Any, NamedTuple, TypeVar
 
 T = TypeVar("T")
