@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep import Admin, Producer
+from streamkeep.cluster_view import TopicView
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.sql.sink import Sql
 from streamkeep.connect.testing import run_once
@@ -67,3 +68,24 @@ async def test_no_sink_skips_the_records_that_have_the_offsets_of_lost_ones(tmp_
     lines = [line for file in out.glob("orders/*") for line in file.read_text().splitlines()]
     assert sorted(json.loads(each)["n"] for each in lines) == [*range(10), *range(100, 106)]
     assert sorted(n for (n,) in execute(database, "SELECT n FROM orders")) == [*range(10), *range(100, 106)]
+
+
+async def test_a_sink_repeats_nothing_when_a_rebuild_has_forgotten_a_topics_origin(tmp_path):
+    database = tmp_path / "shop.db"
+    table = {"url": f"sqlite:///{database}", "table": "orders", "mode": "insert", "auto_create": True}
+    sql = {"name": "rows", "connector": "sql", "topics": ["orders"], "config": table}
+    async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
+        await admin.create_topic("orders", partitions=1)
+        with mock.patch.object(TopicView, "origin_id", bytes(range(16))):
+            await order(cluster, range(3), sql)
+        with (
+            mock.patch("streamkeep.connect.tasks.sink.recoveries_of", return_value=1),
+            mock.patch.object(Sql, "write_range", side_effect=Crash),
+            pytest.raises(Crash),
+        ):
+            await order(cluster, [3], sql)
+        await order(cluster, [4], sql)
+        await admin.delete_topic("orders")
+        await admin.create_topic("orders", partitions=1)
+        await order(cluster, range(5, 12), sql)
+    assert [n for (n,) in execute(database, "SELECT n FROM orders")] == list(range(12))
