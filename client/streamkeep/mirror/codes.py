@@ -172,7 +172,7 @@ QUEUE_PARTIAL = _warning(
 QUEUE_KEPT = _warning(
     "queue-kept",
     "the queues {groups} keep the state that they have in the destination, where workers have finished jobs; "
-    "jobs that were finished only in the source run again",
+    "jobs that were finished only in the source run again, and a pause is not copied",
 )
 DEAD_LETTERS_APART = _warning(
     "dead-letters-apart", "the dead letters in {topics} do not move with their queues"
@@ -314,6 +314,9 @@ FOLLOWED: Final = frozenset(
     | {GROUP_DIFFERS, GROUP_AHEAD, QUEUE_DIFFERS}
 )
 """The differences that also appear for a moment while a link follows a change of its source."""
+
+WITHOUT_MIRROR: Final = frozenset({TOPIC_NOT_COPIED, SCHEMAS_NOT_COPIED})
+"""What a switchover or a failover reports even if it has no mirror left to promote."""
 
 SETTLED_BY_A_MOVE: Final = frozenset(
     {MOVE_UNFINISHED, DELETION_BEHIND, GROUP_DIFFERS, GROUP_BLOCKED, GROUP_ACTIVE, QUEUE_DIFFERS}

@@ -7,6 +7,8 @@ import pytest
 from streamkeep import errors
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.mirror import planning
+from streamkeep.mirror.operations.plans import MirrorOperationError
+from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, said
@@ -86,6 +88,34 @@ async def test_a_failover_with_nothing_left_to_promote_still_reports_a_deleted_m
     assert said(await regions.operate(fail_over, config)) == ["topic-not-copied b"]
     status = await regions.west.admin.describe_mirror(config.name)
     assert (status.state, [each.state for each in status.topics]) == ("promoted", ["promoted", "creating"])
+
+
+@pytest.mark.parametrize("change", [deleted, replaced_by_a_topic])
+def test_a_switchover_with_nothing_left_to_move_refuses_to_leave_a_topic_behind(change):
+    @in_two_regions
+    async def story(regions):
+        config, link = await two_mirrors(regions)
+        await regions.operate(switchover, config, topics=["a"])
+        await regions.stop_link(link)
+        await change(regions, config)
+        for dry_run in (True, False):
+            with pytest.raises(MirrorOperationError) as refused:
+                await regions.operate(switchover, config, dry_run=dry_run)
+            assert said(refused.value) == ["topic-not-copied b"]
+        assert said(await regions.operate(switchover, config, topics=["a"])) == []
+
+    story()
+
+
+@in_two_regions
+async def test_an_interrupted_switchover_is_finished_and_names_a_topic_that_it_leaves_behind(regions):
+    config, link = await two_mirrors(regions)
+    with patch("streamkeep.mirror.operations.switchover._demote"):
+        await regions.operate(switchover, config)
+    await regions.stop_link(link)
+    await regions.east.admin.create_topic("c", partitions=1)
+    report = await regions.operate(switchover, config)
+    assert (report.topics, said(report)) == (["a", "b"], ["topic-not-copied c"])
 
 
 @pytest.mark.parametrize("stored", list(planning.State))

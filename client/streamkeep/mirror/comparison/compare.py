@@ -72,6 +72,13 @@ def concerning(topics: Collection[str], findings: Iterable[Finding]) -> list[Fin
     ]
 
 
+def left_behind(plans: Mapping[str, TopicPlan]) -> list[Finding]:
+    """Return the part of the comparison that names the source's own topics which have no mirror."""
+    own = {name: it for name, it in plans.items() if it.source is not None and not it.source.mirror_of}
+    found = (each for name, plan in own.items() for each in _of_topic(name, plan.state, plan.detail))
+    return [each for each in found if each.kind in codes.WITHOUT_MIRROR]
+
+
 def _of_topic(name: str, state: str, detail: str) -> Iterator[Finding]:
     if detail == planning.MISSING_DETAIL:
         yield codes.TOPIC_MISSING(topic=name)

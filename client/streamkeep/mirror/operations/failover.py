@@ -95,8 +95,7 @@ async def failover(
         # Groups can have read the mirrors since the link last compared them.
         compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
         if not mirrors:
-            lacking = (codes.TOPIC_NOT_COPIED, codes.SCHEMAS_NOT_COPIED)
-            report.add(each for each in concerning(topics, compared) if each.kind in lacking)
+            report.add(each for each in concerning(topics, compared) if each.kind in codes.WITHOUT_MIRROR)
             return report
         compared += await _groups_ahead(destination, mirrors, state)
         report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))

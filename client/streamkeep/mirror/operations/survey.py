@@ -10,7 +10,7 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics
-from streamkeep.mirror.comparison.compare import compare, concerning, lasting
+from streamkeep.mirror.comparison.compare import compare, concerning, lasting, left_behind
 from streamkeep.mirror.comparison.gathering import gather, mark_unused_registry
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations.plans import MirrorOperationError
@@ -78,6 +78,11 @@ class Survey:
                 self._lasting = found
                 return [*own, *found]
             await clock.sleep(10 * POLL_S)
+
+    async def left_behind(self) -> list[Finding]:
+        """Return the selected topics that only the source has. This does not wait for the link."""
+        plans, _ = await self._read_topics()
+        return concerning(self.topics, left_behind(plans))
 
     async def _compare(self, take_point: Callable[[], Awaitable[RestorePoint]]) -> list[Finding]:
         await self.stored.read()

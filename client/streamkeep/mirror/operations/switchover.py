@@ -42,6 +42,7 @@ from streamkeep.mirror.operations.survey import Survey, unselected_groups
 from streamkeep.mirror.progress.points import partitions_in
 from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
 from streamkeep_common.errors import AuthorizationFailedError
+from streamkeep_common.findings import Severity
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -78,14 +79,19 @@ async def switchover(
         moving = plans.plan_switchover(old, selected)
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
-        if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
-            async with (
-                aclosing(ClusterSource(source, config, queue_state_bytes=WHOLE_QUEUE_BYTES)) as reading,
-                StoredPoints(destination, config.name) as stored,
-            ):
-                survey = Survey(config, reading, destination, stored, topics)
+        mirrors = [each for each in moving if each.mirror.state != TOPIC_WRITABLE]
+        async with (
+            aclosing(ClusterSource(source, config, queue_state_bytes=WHOLE_QUEUE_BYTES)) as reading,
+            StoredPoints(destination, config.name) as stored,
+        ):
+            survey = Survey(config, reading, destination, stored, topics)
+            if mirrors:
                 move = _Move(survey, source, report, progress, keep_ahead=keep_ahead or dry_run)
                 await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
+            elif report.topics:  # An interrupted switchover must be finished in any case.
+                report.add(codes.rated(await survey.left_behind(), Severity.WARNING, codes.WITHOUT_MIRROR))
+            else:
+                plans.refuse(await survey.left_behind())
         if promoted := [each for each in moving if not dry_run or each not in mirrors]:
             await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)
 
