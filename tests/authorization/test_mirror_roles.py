@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from streamctl.commands.acl.roles import concerns_registry, role_acls
-from streamkeep import Producer
+from streamkeep import Admin, Producer
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.mirror import MirrorOperationError
@@ -156,3 +156,32 @@ async def switch_without_the_registry(east, side, left):
             assert report.topics == ["shop.orders"]
 
         await copy_while(CONFIG, east, west, switch)
+
+
+@simulated()
+async def test_the_role_shows_a_healthy_link_and_a_hidden_mirror_is_not_called_uncopied(east):
+    identify = worlds._identify
+    west = West(east.simulation, prefix="west-", broker_settings=SETTINGS, coordinator_settings=SETTINGS)
+    with (
+        patch("tests.sim.network.connection.CallInfo", lambda peer: identify(peer.replace(":west-", ":"))),
+        few_offsets_partitions(),
+    ):
+        await west.start()
+        for topic in ("shop.orders", "shop.refunds"):
+            await east.admin.create_topic(topic, partitions=1)
+        await east.admin.alter_group_offsets("billing", {("shop.orders", 0): 0})
+        await grant(east, "mirror-source")
+        await grant(west, "mirror-destination")
+        await west.admin.add_acls(
+            role_acls("mirror-destination", "User:ann", {"topic": ["shop.orders"]}, prefix=True, host="*")
+        )
+
+        async def ask():
+            await offset_reaches(west, 0)
+            assert (await Admin(west.client_of("link")).describe_mirror("link")).state == "running"
+            status = await Admin(west.client_of("ann")).describe_mirror("link")
+            assert [each.text for each in status.details if each.severity == "error"] == [
+                "the mirrors of shop.refunds were deleted, or ACLs hide them from you"
+            ]
+
+        await copy_while(CONFIG, east, west, ask)

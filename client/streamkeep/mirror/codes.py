@@ -34,6 +34,9 @@ TOPIC_MISSING = _error(
     "topic-missing", "the link file names {topics}, which the source does not have or ACLs hide"
 )
 TOPIC_NOT_COPIED = _error("topic-not-copied", "the link has not copied {topics} ({why})", _LEAVE_OUT)
+MIRROR_UNSEEN = replace(
+    TOPIC_NOT_COPIED, template="the mirrors of {topics} were deleted, or ACLs hide them from you"
+)
 TOPIC_STOPPED = _error("topic-stopped", "the link had stopped copying {topics} ({why})", _LEAVE_OUT)
 SCHEMAS_NOT_COPIED = _error(
     "schemas-not-copied",
@@ -315,7 +318,7 @@ FOLLOWED: Final = frozenset(
 )
 """The differences that also appear for a moment while a link follows a change of its source."""
 
-WITHOUT_MIRROR: Final = frozenset({TOPIC_NOT_COPIED, SCHEMAS_NOT_COPIED})
+WITHOUT_MIRROR: Final = frozenset({TOPIC_NOT_COPIED, MIRROR_UNSEEN, SCHEMAS_NOT_COPIED})
 """What a switchover or a failover reports even if it has no mirror left to promote."""
 
 SETTLED_BY_A_MOVE: Final = frozenset(

@@ -36,7 +36,13 @@ MAX_STOPPED = 20
 _USUAL_LAG_S = 5.0
 _HEALTHY = (State.COPYING, State.PROMOTED)
 _WITHOUT_LAG = (State.PROMOTED, State.SOURCE_GROWING, State.MISSING)
-_OF_STATES = (codes.TOPIC_MISSING, codes.TOPIC_NOT_COPIED, codes.TOPIC_STOPPED, codes.MOVE_UNFINISHED)
+_OF_STATES = (
+    codes.TOPIC_MISSING,
+    codes.TOPIC_NOT_COPIED,
+    codes.MIRROR_UNSEEN,
+    codes.TOPIC_STOPPED,
+    codes.MOVE_UNFINISHED,
+)
 """The findings that a topic's state shows, and which `errors` therefore does not repeat."""
 
 _GROWING = "the old source is still writable, and has records that this cluster lacks"

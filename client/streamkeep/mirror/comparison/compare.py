@@ -84,6 +84,8 @@ def _of_topic(name: str, state: str, detail: str) -> Iterator[Finding]:
         yield codes.TOPIC_MISSING(topic=name)
     elif detail == planning.UNUSED_DETAIL:
         yield codes.SCHEMAS_UNUSED(topic=name)
+    elif detail == planning.DELETED_DETAIL and name != SCHEMAS_TOPIC:
+        yield codes.MIRROR_UNSEEN(topic=name)
     elif state in _UNCOPIED:
         kind = codes.SCHEMAS_NOT_COPIED if name == SCHEMAS_TOPIC else _UNCOPIED[State(state)]
         yield kind(topic=name, why=f"{state}: {detail}" if detail else state)
