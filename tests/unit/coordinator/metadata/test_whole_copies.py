@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKi
 from streamkeep_coordinator.metadata.leadership.replica_reports import report_replicas
 from streamkeep_coordinator.metadata.placement.relocation import relocate_replicas
 from streamkeep_coordinator.metadata.registration import register_broker
+from streamkeep_coordinator.state_machine import MetadataMachine
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterPartition,
@@ -149,6 +151,7 @@ class Elections(Brokers):
         before = self.image
         super().write(*records)
         self.elected = list(elections(before, self.image, records))
+        self.last_write = before, records
         self.kinds = [each.kind for each in self.elected]
 
     def fill_disk(self, broker_id: int) -> None:
@@ -202,7 +205,7 @@ def test_a_handover_to_a_replica_that_has_just_caught_up_is_a_clean_election(
     [([1], "fsync", True), ([1], "os", False), ([1, 2], "fsync", False)],
 )
 def test_only_a_sole_flushed_replica_counts_as_returning_after_a_late_mount(
-    replicas: list[int], durability: str, is_return: bool
+    replicas: list[int], durability: str, is_return: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     cluster = Elections(2)
     cluster.topic("t", replicas, min_isr=1)
@@ -214,3 +217,9 @@ def test_only_a_sole_flushed_replica_counts_as_returning_after_a_late_mount(
         cluster.down(1)
         cluster.start(1, [found], incarnation=incarnation)
     assert [(each.kind, each.is_return) for each in cluster.elected] == [(ElectionKind.UNCLEAN, is_return)]
+    before, records = cluster.last_write
+    images = Mock(committed=cluster.image)
+    machine = MetadataMachine(images, Mock(), Mock(), on_commit=Mock(), on_activate=Mock(), on_elected=Mock())
+    machine._report_elections(before, Mock(records=records))
+    assert caplog.messages[-1].startswith("acknowledged records may be lost")
+    assert caplog.records[-1].levelname == ("WARNING" if is_return else "ERROR")
