@@ -51,6 +51,14 @@ SIZES_UNKNOWN: Final = Kind(
     "replication factor. If one was left out, topics may be absent or have fewer replicas, or fewer "
     "partitions, which sends keys to other partitions. Compare these numbers with what you expect.",
 )
+ORIGINS_FORGOTTEN: Final = Kind(
+    "origins-forgotten",
+    Severity.WARNING,
+    "Topics that were restored or failed over lose the id of their source. A stateful Streams application "
+    "that reads one stops until `streamctl group reset APP --shift-by 0`. A SQL sink whose group has no "
+    "offsets, or that only release 0.2.0 has run, writes every record again, unless you first set topic_id "
+    "in its offsets table to the topic's new id.",
+)
 TOPIC_RENAMED: Final = Kind(
     "rebuilt-topic-renamed", Severity.WARNING, "One topic is now named {topic}, because {why}."
 )

@@ -105,3 +105,4 @@ def test_a_rebuild_that_visibly_lacks_logs_needs_its_own_option(tmp_path, found,
 def test_a_rebuild_that_looks_complete_says_what_it_cannot_know(tmp_path):
     result = rebuild_command(tmp_path, [directory(each, log("t"), *internal_logs()) for each in (1, 2)])
     assert result.exit_code == 0 and "UNKNOWN" in result.stderr
+    assert "lose the id of their source" in " ".join(result.stderr.split())
