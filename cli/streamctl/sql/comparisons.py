@@ -81,8 +81,8 @@ class TextUses:
             if "class" in node and node.get("alias") and self._has_text(node):
                 self._names.add(node["alias"].lower())
             renamed = node.get("column_name_alias") or node.get("aliases") or []
-            if node.get("type") == "SET_OPERATION_NODE" and any(map(self._has_text, _outputs(node))):
-                renamed = [_output_name(each) for each in _outputs(node)]
+            if node.get("type") == "SET_OPERATION_NODE" and any(map(self._has_text, outputs_of(node))):
+                renamed = [_output_name(each) for each in outputs_of(node)]
             if str(node.get("function_name")).lower().startswith(("list_", "array_")):
                 renamed = self._item_names(operands_of(node))
             if node.get("type") == "TABLE_FUNCTION" and self._has_text(node["function"]):
@@ -117,7 +117,7 @@ class TextUses:
             for order in modifier.get("orders", ()):
                 yield from _ordered_outputs(node, order["expression"])
         if node.get("show_type") == "SUMMARY":
-            yield from _outputs(node["query"]) if node.get("query") else [{"class": "STAR"}]
+            yield from outputs_of(node["query"]) if node.get("query") else [{"class": "STAR"}]
         if not self._is_code:
             yield from (
                 {"class": "COLUMN_REF", "column_names": [each]} for each in node.get("using_columns", ())
@@ -145,7 +145,7 @@ def passed_on(expression: Node) -> list[Node]:
     """Return the expressions whose values may be the result of this one, or parts of that result."""
     kind, name = expression.get("class"), expression.get("function_name", "").lower()
     if kind == "SUBQUERY":
-        return _outputs(expression["subquery"]["node"])
+        return outputs_of(expression["subquery"]["node"])
     if kind == "CASE":
         return [*(each["then_expr"] for each in expression["case_checks"]), expression["else_expr"]]
     keeps_text = (
@@ -155,14 +155,6 @@ def passed_on(expression: Node) -> list[Node]:
         or (kind == "CAST" and not _is_typed(expression))
     )
     return operands_of(expression)[: 1 if _BY_SECOND_ARGUMENT.fullmatch(name) else None] if keeps_text else []
-
-
-def combined_outputs(query: Node) -> Iterator[tuple[str, Node]]:
-    """Yield each item of the select lists of a UNION or its kind, with the name of its result's column."""
-    lists = list(_select_lists(query))
-    for items in lists:
-        heads = items if query.get("setop_type") == "UNION_BY_NAME" else lists[0]
-        yield from zip(map(_output_name, heads), items, strict=False)
 
 
 def _select_lists(query: Node) -> Iterator[list[Node]]:
@@ -204,7 +196,7 @@ def _is_typed(expression: Node) -> bool:
     return expression.get("class") == "CONSTANT" and kind not in ("STRING", "NULL", "NULL_VALUE")
 
 
-def _outputs(query: Node) -> list[Any]:
+def outputs_of(query: Node) -> list[Any]:
     """Return the select list of a query, or those of all its branches."""
     return [each for items in _select_lists(query) for each in items]
 
@@ -216,10 +208,10 @@ def _output_name(expression: Node) -> str:
 def _ordered_outputs(query: Node, order: Node) -> list[Node]:
     """Return the items of the select list that `ORDER BY ALL` or `ORDER BY 2` refers to."""
     if order["class"] == "STAR" and not order.get("expr"):
-        return _outputs(query)
+        return outputs_of(query)
     position = str((order.get("literal") or {}).get("text", ""))
     if order["class"] != "CONSTANT" or not position.isdigit():
         return []
-    outputs = _outputs(query)
+    outputs = outputs_of(query)
     is_plain = "select_list" in query and all(each["class"] != "STAR" for each in outputs)
     return outputs[int(position) - 1 : int(position)] if is_plain else outputs

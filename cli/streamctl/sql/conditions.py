@@ -54,6 +54,12 @@ def parse_tree(database: duckdb.DuckDBPyConnection, sql: str) -> Node:
     return dict(json.loads(text))
 
 
+def text_of(database: duckdb.DuckDBPyConnection, tree: Node) -> str:
+    """Return the statement of a syntax tree."""
+    ((sql,),) = database.execute("select json_deserialize_sql(?)", [json.dumps(tree)]).fetchall()
+    return str(sql)
+
+
 def nodes_of(tree: object) -> Iterator[Node]:
     """Yield every node of a syntax tree."""
     if isinstance(tree, dict):

@@ -19,12 +19,13 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.advice import column_error_text, notice_text
+from streamctl.sql.coercions import Coerced, coerced_to_text
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import Node, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
-from streamctl.sql.stored_text import Fields, is_combined_with_text, reads_converted_text, with_stored_text
+from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
@@ -112,6 +113,8 @@ class Session:
         self._statement = ""
         self._bound = ""
         """The current statement as DuckDB has got it."""
+        self._coerced = Coerced()
+        """The columns that DuckDB converts to text in that statement, without being asked."""
         self._failures: list[Exception] = []
         """The errors of the tables that have been reported."""
         self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append)
@@ -156,7 +159,7 @@ class Session:
             for statement, has_rows in zip(statements, queries, strict=True):
                 self._statement = without_ending(statement.query)
                 result = self._start(has_rows=has_rows, as_json=as_json)
-                self._warn_of_text(result)
+                self._warn_of_text()
                 if result is not None:
                     yield result
 
@@ -211,13 +214,13 @@ class Session:
             result = self._result(relation, as_json=as_json)
             return replace(result, chunks=_started(result.chunks))
 
-    def _warn_of_text(self, result: Result | None) -> None:
+    def _warn_of_text(self) -> None:
         # Another connection, because a statement on this one would end a result that has not been read.
         with self._database.cursor() as parser:
             for uses, notice in self._current_text_uses():
                 if uses.is_compared(parser, self._statement):
                     self._warn(notice)
-            self._warn_of_converted_text(parser, result)
+            self._warn_of_converted_text(parser)
             for table in self._in_views.values():
                 for name, details in fields_of(table).items():
                     is_base64 = details.type.kind == "binary" and details.as_text and name != "_key"
@@ -228,9 +231,7 @@ class Session:
                             "base64. Write from_base64('...') for base64, or encode('...') for text."
                         )
 
-    def _warn_of_converted_text(self, parser: duckdb.DuckDBPyConnection, result: Result | None) -> None:
-        columns = zip(result.names, result.types, strict=True) if result else ()
-        texts = [name for name, kind in columns if kind == "VARCHAR"]
+    def _warn_of_converted_text(self, parser: duckdb.DuckDBPyConnection) -> None:
         rich = [
             (name, it)
             for table in self._in_views.values()
@@ -241,7 +242,7 @@ class Session:
             uses = self._text_uses.setdefault(("", name, ""), TextUses(name, is_code=False))
             if name != "_key" and (
                 reads_converted_text(parser, self._bound, uses, details.type)
-                or is_combined_with_text(parser, self._bound, name, details.type, texts)
+                or is_among(self._coerced, uses, details.type)
             ):
                 stored = "_value->>'" + details.name.replace("'", "''") + "'"
                 self._warnings.append(
@@ -290,10 +291,11 @@ class Session:
                 raise
 
     def _bind(self, sql: str) -> duckdb.DuckDBPyRelation:
-        self._bound = sql
+        self._bound, self._coerced = sql, Coerced()
         if any(it.as_text for table in self._in_views.values() for it in fields_of(table).values()):
             is_lenient = self._table_options.get("on_error") == "null"
             self._bound = with_stored_text(self._database, sql, self._topic_fields, is_lenient=is_lenient)
+            self._coerced = coerced_to_text(self._database, self._bound)
         return self._database.sql(self._bound)
 
     def _topic_fields(self, table: Node) -> Fields | None:

@@ -7,9 +7,8 @@ reach, as after a subquery that leaves it out, the operation is reported instead
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from itertools import chain
@@ -17,8 +16,9 @@ from typing import NamedTuple
 
 import duckdb
 
-from streamctl.sql.comparisons import TextUses, combined_outputs, operands_of, passed_on, query_of
-from streamctl.sql.conditions import Node, nodes_of, parse_tree
+from streamctl.sql.coercions import Coerced
+from streamctl.sql.comparisons import TextUses, operands_of, passed_on, query_of
+from streamctl.sql.conditions import Node, nodes_of, parse_tree, text_of
 from streamctl.sql.results import BYTE_ORDER_MARK
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.tables.columns import Field
@@ -93,7 +93,7 @@ def with_stored_text(
         rewriter = _Rewriter(database, nodes, topic_of, is_lenient=is_lenient)
         if not sum(rewriter.rewrite(each) for each in nodes if each.get("type") == "SELECT_NODE"):
             return sql
-        return sql.replace(query, _text_of(database, tree), 1)
+        return sql.replace(query, text_of(database, tree), 1)
     except RecursionError:
         return sql
 
@@ -146,32 +146,13 @@ def _spreads(node: Node, holders: set[str]) -> bool:
     return not holders.isdisjoint(names)
 
 
-def is_combined_with_text(
-    database: duckdb.DuckDBPyConnection,
-    sql: str,
-    column: str,
-    column_type: ColumnType,
-    texts: Collection[str],
-) -> bool:
-    """Return whether a UNION or its kind puts a column, or a part of it, into one of `texts`. These are the
-    names of the result's columns of text.
-    """
-    if column_type.kind in _SAME_TEXT or not re.search(r"(?i)union|intersect|except", sql):
-        return False
-    column = column.lower()
-    ends, texts = {column, *_converted_parts(column_type)}, {each.lower() for each in texts}
-    with suppress(RecursionError):
-        nodes = nodes_of(parse_tree(database, query_of(sql)))
-        for query in (each for each in nodes if each.get("type") == "SET_OPERATION_NODE"):
-            for name, item in combined_outputs(query):
-                if item["class"] == "STAR":
-                    is_found = column in texts
-                else:  # DuckDB names a column without an alias after its expression.
-                    is_text = name.lower() in texts if name else any(not it.isidentifier() for it in texts)
-                    is_found = is_text and any(column in it and it[-1] in ends for it in _paths_of(item))
-                if is_found:
-                    return True
-    return False
+def is_among(coerced: Coerced, uses: TextUses, column_type: ColumnType) -> bool:
+    """Return whether one of these columns may hold a field, or a part of it, that has other text."""
+    parts = set(_converted_parts(column_type))
+    uses.names_in(list(coerced.nodes))
+    return column_type.kind not in _SAME_TEXT and any(
+        uses.is_mentioned(each) or each.lower() in parts for each in coerced.names
+    )
 
 
 def _is_safe(node: Node) -> bool:
@@ -214,7 +195,7 @@ class _Rewriter:
             if not item["alias"] and not replaced.isdisjoint(map(id, nodes_of(item))):
                 tree = parse_tree(self._database, "select 1")
                 tree["statements"][0]["node"]["select_list"] = [item]
-                item["alias"] = _text_of(self._database, tree).removeprefix("SELECT ")
+                item["alias"] = text_of(self._database, tree).removeprefix("SELECT ")
         for expression, (table, *path) in found:
             pointer = "".join(f"/{each.replace('~', '~0').replace('/', '~1')}" for each in path).replace(
                 "'", "''"
@@ -404,8 +385,3 @@ def _has_times(column_type: ColumnType) -> bool:
     if column_type.children:
         return any(map(_has_times, column_type.children))
     return column_type.kind not in _SAME_TEXT
-
-
-def _text_of(database: duckdb.DuckDBPyConnection, tree: Node) -> str:
-    ((sql,),) = database.execute("select json_deserialize_sql(?)", [json.dumps(tree)]).fetchall()
-    return str(sql)

@@ -172,6 +172,35 @@ def test_whatever_makes_text_of_a_time_gets_the_stored_text_or_gives_a_warning(s
         assert "08:00:00+00" in found[0][0] and "DuckDB's text" in session.warnings()[0], each
 
 
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "insert into x select t, t from TOPIC",
+        "insert into x (b, a) select t, max(p.at) from TOPIC group by t",
+        "insert into x by name select t as b, p as a from TOPIC",
+        "with w as (select t as u from TOPIC) insert into main.x (a) (from w) returning b",
+        "insert into x (a) select * from (select t from TOPIC)",
+        "select count(*) from (select t from TOPIC intersect select s from TOPIC)",
+        "with w as (from TOPIC), v as (select s from w except select p.at from w) select count(*) from v",
+        "select 1 where 'a' in (select s from TOPIC union all by name select t as s from TOPIC)",
+        "create table y as select [t] as l from TOPIC union all select [s] from TOPIC",
+        "select (select count(*) from (select o.t union select o.s)) from TOPIC o",
+    ],
+)
+def test_a_time_that_goes_into_a_column_of_text_gives_a_warning(session_of, sql):
+    at = "2024-03-25T10:00:00+02:00"
+    session, run = session_of([json.dumps({"t": at, "p": {"at": at}, "s": "a"}).encode()])
+    run(
+        "create table x (a text, b timestamptz); insert into x select s, t from TOPIC;"
+        "insert into x by name select t as b, s as a from TOPIC; insert into x (b) select p.at from TOPIC;"
+        "with w as (from TOPIC) select count(*) from (from w union from w);"
+        "select t, s from TOPIC union by name select s, t from TOPIC; select 1"
+    )
+    assert not session.warnings()
+    run(f"{sql}; select 1")
+    assert "DuckDB's text" in session.warnings()[0]
+
+
 def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
     computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"

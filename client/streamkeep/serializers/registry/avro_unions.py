@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial, reduce
-from itertools import product, starmap
+from itertools import combinations, product, starmap
 from typing import Any
 
 from streamkeep.datatypes.branches import Branch, in_branch, without_branch
@@ -84,6 +84,14 @@ def _takes(earlier: Type, branch: Type) -> bool:
     return parses_text or is_text or earlier.kind in _ALSO_TAKEN_BY.get(branch.kind, ())
 
 
+def _has_rival_scalars(union: Type) -> bool:
+    """Return whether some scalar fits several of a union's branches."""
+    return any(
+        _takes(earlier, later) or {earlier.kind, later.kind} == set(_FRACTIONS)
+        for earlier, later in combinations(union.members, 2)
+    )
+
+
 def _may_fit(shown: Type, other: Type, seen: set[tuple[Type, Type]]) -> bool:
     """Return whether the JSON of some value of the type `shown` may be a value of `other` too."""
     if (shown, other) in seen:
@@ -125,6 +133,7 @@ class Brancher:
         self._mixed = mixed
         self._codecs: dict[Type, Codec] = {}
         self._doubted: set[Type] = set()
+        self._with_rivals = {each for each in mixed if each.kind == "union" and _has_rival_scalars(each)}
 
     def named(self, value: Any, kind: Type, field: Field | None = None) -> Any:
         """`value` must be valid. `field` is the innermost one that has it."""
@@ -179,7 +188,8 @@ class Brancher:
             branch = next((each for each in union.members if branch_name(each) == name), None)
             return name, value if branch is None else self.named(value, branch, field)
         if (branch := self._remembered(value, union) or self._usual(value, union)) is None:
-            self._check_scalar(value, union, field)
+            if union in self._with_rivals or isinstance(value, Branch):
+                self._check_scalar(value, union, field)
             return value
         return branch_name(branch), self.named(value, branch, field)
 
