@@ -1,4 +1,4 @@
-"""Finds the columns that DuckDB converts to text unasked, because they go into a column of text.
+"""Finds the columns that DuckDB converts unasked, because they go into a column of another type.
 
 That happens in a UNION and its kind, and in an INSERT. DuckDB binds both sides to tell their types, but
 nothing here is executed.
@@ -32,31 +32,48 @@ _OWN_TEXT = re.compile(r"time.*|interval|blob|list|array|struct|map")
 """The types whose text in DuckDB may differ from the text that they were read from."""
 
 
+class Coercion(NamedTuple):
+    """A column, or a part of it, that DuckDB converts. The types are DuckDB's ids, or "" if unknown."""
+
+    column: str
+    before: str
+    after: str
+
+
 class Coerced(NamedTuple):
-    """The columns whose times or nested values a statement puts into columns of text."""
+    """What DuckDB converts in a statement."""
 
     names: Collection[str] = ()
-    """A column without an alias is named after its expression."""
+    """The columns whose times or nested values become text. Without an alias, the expression is the name."""
     nodes: Sequence[Node] = ()
     """The nodes of the statement's query, which define the aliases."""
+    combined: Sequence[Coercion] = ()
+    """Every change of a type by a UNION or its kind."""
 
 
-def coerced_to_text(database: duckdb.DuckDBPyConnection, sql: str) -> Coerced:
+def coercions_of(database: duckdb.DuckDBPyConnection, sql: str) -> Coerced:
     """Return the columns that the statement converts. This ends any unread result of `database`."""
     if not _COMBINES.search(sql):
         return Coerced()
-    found: set[str] = set()
+    inserted: list[Coercion] = []
+    combined: list[Coercion] = []
     tree: Node = {}
     # The statement itself reports what cannot be bound.
     with suppress(duckdb.Error, RecursionError):
-        if parse_tree(database, sql)["error"] and (insert := _INSERT.search(sql)):
+        is_insert = database.extract_statements(sql)[-1].type == duckdb.StatementType.INSERT
+        if is_insert and (insert := _INSERT.search(sql)):
             sql = sql[: insert.start()] + _AFTER_INSERT.sub("", sql[insert.end() :])
             target = _columns(database, f"from {insert['table']} select {insert['columns'] or '*'}")
             is_by_name = (insert["order"] or "").lower() == "name"
-            found.update(_coerced(_columns(database, sql), target, is_by_name=is_by_name))
+            inserted += _coerced(_columns(database, sql), target, is_by_name=is_by_name)
         for query, ctes in _set_operations(tree := parse_tree(database, query_of(sql)), []):
-            found.update(_coerced_branches(database, query, ctes))
-    return Coerced(found, list(nodes_of(tree)))
+            combined += _coerced_branches(database, query, ctes)
+    names = {
+        each.column
+        for each in (*inserted, *combined)
+        if not each.after or (each.after == "varchar" and _OWN_TEXT.fullmatch(each.before))
+    }
+    return Coerced(names, list(nodes_of(tree)), combined)
 
 
 def _set_operations(part: object, ctes: list[Node]) -> Iterator[tuple[Node, list[Node]]]:
@@ -76,7 +93,7 @@ def _ctes_of(query: Node) -> list[Node]:
     return list((query.get("cte_map") or {}).get("map", ()))
 
 
-def _coerced_branches(database: duckdb.DuckDBPyConnection, query: Node, ctes: list[Node]) -> list[str]:
+def _coerced_branches(database: duckdb.DuckDBPyConnection, query: Node, ctes: list[Node]) -> list[Coercion]:
     def columns(part: Node) -> _Columns:
         tree, visible = parse_tree(database, "select 1"), {it["key"]: it for it in (*ctes, *_ctes_of(part))}
         tree["statements"][0]["node"] = part | {"cte_map": {"map": list(visible.values())}}
@@ -86,9 +103,10 @@ def _coerced_branches(database: duckdb.DuckDBPyConnection, query: Node, ctes: li
         target, branches = columns(query), list(map(columns, operands_of(query)))
     except (duckdb.BinderException, duckdb.CatalogException):
         # It depends on the query around it, so any of its columns may be converted.
-        return [name for each in nodes_of(outputs_of(query)) for name in each.get("column_names", ())]
+        names = (name for each in nodes_of(outputs_of(query)) for name in each.get("column_names", ()))
+        return [Coercion(name, "", "") for name in names]
     is_by_name = query.get("setop_type") == "UNION_BY_NAME"
-    return [name for each in branches for name in _coerced(each, target, is_by_name=is_by_name)]
+    return [found for each in branches for found in _coerced(each, target, is_by_name=is_by_name)]
 
 
 def _columns(database: duckdb.DuckDBPyConnection, query: str) -> _Columns:
@@ -96,15 +114,14 @@ def _columns(database: duckdb.DuckDBPyConnection, query: str) -> _Columns:
     return list(zip(relation.columns, relation.types, strict=True))
 
 
-def _coerced(source: _Columns, target: _Columns, *, is_by_name: bool) -> Iterator[str]:
+def _coerced(source: _Columns, target: _Columns, *, is_by_name: bool) -> Iterator[Coercion]:
     types = {name.lower(): kind for name, kind in target}
     targets = [types.get(name.lower()) for name, _ in source] if is_by_name else [it for _, it in target]
     for (name, kind), wanted in zip(source, targets, strict=False):
-        if wanted is not None and _becomes_text(kind, wanted):
-            yield name
-
-
-def _becomes_text(kind: Any, wanted: Any) -> bool:
-    if kind.id == wanted.id and kind.id in _NESTED:
-        return any(True for _ in _coerced(kind.children, wanted.children, is_by_name=True))
-    return wanted.id == "varchar" and bool(_OWN_TEXT.fullmatch(kind.id))
+        if wanted is None:
+            continue
+        if kind.id != wanted.id:
+            yield Coercion(name, kind.id, wanted.id)
+        elif kind.id in _NESTED:
+            parts = _coerced(kind.children, wanted.children, is_by_name=True)
+            yield from (each._replace(column=name) for each in parts)

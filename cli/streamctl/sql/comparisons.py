@@ -81,16 +81,32 @@ class TextUses:
             if "class" in node and node.get("alias") and self._has_text(node):
                 self._names.add(node["alias"].lower())
             renamed = node.get("column_name_alias") or node.get("aliases") or []
-            if node.get("type") == "SET_OPERATION_NODE" and any(map(self._has_text, outputs_of(node))):
-                renamed = [_output_name(each) for each in outputs_of(node)]
+            if renamed and (query := node.get("query_node") or (node.get("subquery") or {}).get("node")):
+                renamed = self._names_with_text(renamed, query)
+            if node.get("type") == "SET_OPERATION_NODE":
+                heads = next(_select_lists(node), [])
+                renamed = self._names_with_text(list(map(_output_name, heads)), node)
             if str(node.get("function_name")).lower().startswith(("list_", "array_")):
                 renamed = self._item_names(operands_of(node))
-            if node.get("type") == "TABLE_FUNCTION" and self._has_text(node["function"]):
-                renamed = [*renamed, node["function"]["function_name"]]
+            if node.get("type") == "TABLE_FUNCTION":
+                function = node["function"]
+                has_text = any(map(self._has_text, operands_of(function)))
+                renamed = [*renamed, function.get("function_name", "")] if has_text else []
             renames = [it["value"] for it in node.get("rename_list", ()) if self.is_mentioned(str(it["key"]))]
             renamed = [*renamed, *renames, *node.get("unpivot_names", ())]
             self._names.update(name.lower() for name in renamed if name)
         return len(self._names) > before
+
+    def _names_with_text(self, names: list[str], query: Node) -> list[str]:
+        """Return those of the names of a query's columns under which the text may appear."""
+        source = query.get("from_table") or {}
+        lists = source["values"] if source.get("type") == "EXPRESSION_LIST" else list(_select_lists(query))
+        places = {at for items in lists for at, each in enumerate(items) if self._has_text(each)}
+        may_shift = any(
+            each.get("class") == "STAR" or str(each.get("function_name")).lower() == "unnest"
+            for each in nodes_of(lists)
+        )
+        return [name for at, name in enumerate(names) if at in places or not lists or (places and may_shift)]
 
     def _item_names(self, operands: list[Node]) -> list[str]:
         """Return the parameters of a list function's lambda, if the list may hold the column's text."""

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from streamctl.errors import CommandError
+from streamctl.sql.coercions import Coercion
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
 from streamkeep.connect.connectors.files.reading.csv_parser import TOTALS
 from streamkeep.connect.connectors.files.reading.csv_types import kind_of
@@ -39,7 +40,6 @@ _ADVICE = re.compile(r"; (set|correct|remove|check|close|write) .*", re.DOTALL)
 """Matches the end of the reader's messages, which names settings that only the files source has."""
 _FILE_NAME = re.compile(r"(?<![\w/'-])filename(?![\w/.-])", re.IGNORECASE)
 """Matches the hidden column in which DuckDB has the path of each row's file."""
-_SET_OPERATION = re.compile(r"\b(union|intersect|except)\b", re.IGNORECASE)
 _LONG_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,37}")
 _CHUNK_ROWS = 16_384
 
@@ -90,8 +90,9 @@ class LocalCsv:
         self._cancel = cancel
         self._warn = warn
         self._statement = ""
-        self._holders: dict[tuple[str, bool], str] = {}
-        """A table of that statement for each column's name, and for whether the column is text there."""
+        """The last statement for which files were converted."""
+        self._has_long_integers = False
+        """Whether one of its files has an integer that a double cannot hold."""
 
     def converted(self, name: str, statement: str) -> str:
         """Return the path of a file with the rows of the CSV files that `name` matches.
@@ -116,32 +117,36 @@ class LocalCsv:
             self._warn(f"DuckDB's reader has guessed the format of {name}, because only it has `filename`.")
             return name
         stem = "data" if glob.has_magic(name) else Path(name).name.lstrip(".").partition(".")[0]
-        types, notes = self._convert(name, sources, target := folder / f"{stem}.parquet")
-        if _SET_OPERATION.search(statement):
-            notes += self._clashes(name, types, statement)
+        notes = self._convert(name, sources, target := folder / f"{stem}.parquet")
+        if statement != self._statement:
+            self._statement, self._has_long_integers = statement, False
+        self._has_long_integers |= any(
+            2**53 < column.largest < math.inf for source in sources for column in source.columns.values()
+        )
         for source in sources:
             source.spool.unlink()
         for note in (*(each for source in sources for each in source.notes()), *notes):
             self._warn(note)
         return str(target)
 
-    def _clashes(self, name: str, types: dict[str, ColumnType], statement: str) -> Iterator[str]:
-        """Yield a warning for each column that is text either here or in another of the statement's files."""
-        if statement != self._statement:
-            self._statement, self._holders = statement, {}
-        for column in (each for each in types if types[each] != NULL):
-            self._holders[column.lower(), types[column] == TEXT] = name
-            text, other = (self._holders.get((column.lower(), each)) for each in (True, False))
-            if text and other:
-                yield (
-                    f"The column {excerpt(column)} is text in {text}, but not in {other}, so their union is "
-                    "text too, and is compared letter by letter."
-                )
+    def warn_of_unions(self, statement: str, coercions: Sequence[Coercion]) -> None:
+        """Warn of each column whose values a union changes, if the statement reads converted files."""
+        for column, before, after in coercions if statement == self._statement else ():
+            if after == "varchar" and "null" not in before:
+                effect = "text, and is compared letter by letter"
+            elif before == "boolean":
+                effect = "a number, in which true is 1"
+            elif before in ("bigint", "decimal") and after == "double" and self._has_long_integers:
+                effect = "a double, which rounds integers of 16 or more digits"
+            else:
+                continue
+            self._warn(
+                f"The column {excerpt(column)} is {before} in only one side of the union, so it becomes "
+                f"{effect}."
+            )
 
-    def _convert(
-        self, name: str, sources: list[_Source], target: Path
-    ) -> tuple[dict[str, ColumnType], list[str]]:
-        """Write the Parquet file. Return its types, and a warning for each that unexpectedly is text."""
+    def _convert(self, name: str, sources: list[_Source], target: Path) -> list[str]:
+        """Write the Parquet file. Return a warning for each column that unexpectedly is text."""
         union, types, notes = _union(sources), dict[str, ColumnType](), dict[str, str]()
 
         def keep_text(column: str, why: str) -> None:
@@ -161,7 +166,7 @@ class LocalCsv:
         while True:
             try:
                 self._write(sources, union, types, target)
-                return types, list(notes.values())
+                return list(notes.values())
             except _MisfitError as error:
                 keep_text(*error.args)
 

@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.advice import column_error_text, notice_text
-from streamctl.sql.coercions import Coerced, coerced_to_text
+from streamctl.sql.coercions import Coerced, coercions_of
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import Node, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
@@ -114,7 +114,7 @@ class Session:
         self._bound = ""
         """The current statement as DuckDB has got it."""
         self._coerced = Coerced()
-        """The columns that DuckDB converts to text in that statement, without being asked."""
+        """The columns that DuckDB converts in that statement, without being asked."""
         self._failures: list[Exception] = []
         """The errors of the tables that have been reported."""
         self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append)
@@ -221,6 +221,7 @@ class Session:
                 if uses.is_compared(parser, self._statement):
                     self._warn(notice)
             self._warn_of_converted_text(parser)
+            self._csv.warn_of_unions(self._statement, self._coerced.combined)
             for table in self._in_views.values():
                 for name, details in fields_of(table).items():
                     is_base64 = details.type.kind == "binary" and details.as_text and name != "_key"
@@ -291,11 +292,11 @@ class Session:
                 raise
 
     def _bind(self, sql: str) -> duckdb.DuckDBPyRelation:
-        self._bound, self._coerced = sql, Coerced()
+        self._bound = sql
         if any(it.as_text for table in self._in_views.values() for it in fields_of(table).values()):
             is_lenient = self._table_options.get("on_error") == "null"
             self._bound = with_stored_text(self._database, sql, self._topic_fields, is_lenient=is_lenient)
-            self._coerced = coerced_to_text(self._database, self._bound)
+        self._coerced = coercions_of(self._database, self._bound)
         return self._database.sql(self._bound)
 
     def _topic_fields(self, table: Node) -> Fields | None:

@@ -39,6 +39,8 @@ _TAKES_TEXT = re.compile(
 """The functions that take only text. DuckDB refuses another type as their first argument."""
 _TAKES_TEXT_OR_LIST = ("len", "length", "contains", "array_slice", "array_extract")
 _TAKES_PART = ("array_extract", "array_slice", "struct_extract")
+_TAKES_ITEM = ("unnest", "array_extract", "list_extract", "list_first", "list_last")
+_JOINS_ITEMS = ("array_to_string", "list_string_agg", "list_aggr", "list_aggregate")
 _TEXT_TYPES = ("VARCHAR", "TEXT", "STRING", "CHAR", "BPCHAR", "NVARCHAR", "JSON")
 _NOT_TEXT_TYPE = re.compile(
     r"DATE(TIME)?|TIME.*|INTERVAL|UUID|BLOB|BYTEA|BOOL(EAN)?|U?(TINY|SMALL|BIG|HUGE)?INT(EGER|\d*)"
@@ -121,6 +123,8 @@ def _has_converted_operand(nodes: list[Node], uses: TextUses, column_type: Colum
         holders = holders | parts
     rows = {_alias_of(each).lower() for each in nodes if each.get("type") in ("BASE_TABLE", "SUBQUERY")}
 
+    is_flat = column_type.kind == "list" and all(it.kind in _SAME_TEXT for it in column_type.children)
+
     def has_column(path: list[str], keys: list[str]) -> bool:
         if path == [_ANY_COLUMN] or (len(path) == 1 and path[0] in rows):
             return not keys or keys[-1] in holders | parts
@@ -134,9 +138,15 @@ def _has_converted_operand(nodes: list[Node], uses: TextUses, column_type: Colum
         has_column(path, _extracted_keys(node)) and (operand.is_text or not _is_safe(node))
         for node in nodes
         for operand in _text_operands(node)
-        if operand.is_converted
+        if operand.is_converted and not (is_flat and _reads_items(node, operand))
         for path in _paths_of(operand.expression)
     )
+
+
+def _reads_items(node: Node, operand: _Operand) -> bool:
+    """Return whether an operation gets the items of a list, rather than the text of the whole list."""
+    name = str(operand.expression.get("function_name") or operand.expression.get("type")).lower()
+    return str(node.get("function_name")).lower() in _JOINS_ITEMS or name in _TAKES_ITEM
 
 
 def _spreads(node: Node, holders: set[str]) -> bool:

@@ -150,7 +150,7 @@ def test_a_union_of_csv_files_warns_if_it_turns_numbers_into_text(session, tmp_p
     (tmp_path / "b.csv").write_text(f"item,N\ncup,{cell}\n")
     assert rows(session, "select max(a.n) from 'a.csv', 'b.csv'") == [("80",)] and not session.warnings()
     rows(session, "select max(n) from (from 'a.csv' union all from 'b.csv')")
-    assert ["is text in b.csv, but not in a.csv" in each for each in session.warnings()] == [True]
+    assert ["only one side of the union, so it becomes text" in each for each in session.warnings()] == [True]
 
 
 def test_an_empty_csv_column_takes_the_type_of_the_one_that_it_is_united_with(session, tmp_path):

@@ -201,6 +201,37 @@ def test_a_time_that_goes_into_a_column_of_text_gives_a_warning(session_of, sql)
     assert "DuckDB's text" in session.warnings()[0]
 
 
+def test_text_in_a_list_or_under_a_new_name_beside_a_time_gives_no_warning(session_of):
+    session, run = session_of([b'{"t": "2024-03-25T08:00:00Z", "s": "a", "tags": ["a"]}'])
+    for sql in (
+        "select array_to_string(tags, ',') || tags[1] from TOPIC",
+        "select unnest(tags) || 'a' from TOPIC",
+        "select u || s from TOPIC, (values ('a')) v(u)",
+        "select i || s from TOPIC, unnest(['a']) v(i)",
+        "with w(x, y) as (select t, s from TOPIC) select y || 'a' from w",
+        "select distinct s || 'a' from (select t, s from TOPIC union all select t, s from TOPIC)",
+    ):
+        assert run(sql) == [("aa",)] and not session.warnings(), sql
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "effect"),
+    [
+        ("9", "abc", "becomes text"),
+        ("true", "1", "true is 1"),
+        ("9007199254740993", "0.5", "rounds integers"),
+        ("2", "0.5", None),
+        ("", "abc", None),
+    ],
+)
+def test_a_union_that_changes_the_values_of_a_csv_file_warns(session_of, tmp_path, first, second, effect):
+    session, run = session_of([b"{}"])
+    (tmp_path / "a.csv").write_text(f"k,v\nx,{first}\ny,{first}\n")
+    (tmp_path / "b.csv").write_text(f"k,w\nx,{second}\ny,{second}\n")
+    run(f"select count(*) from (from '{tmp_path}/a.csv' union from '{tmp_path}/b.csv')")
+    assert [effect in each for each in session.warnings()] == ([True] if effect else [])
+
+
 def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
     computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"
