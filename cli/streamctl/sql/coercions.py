@@ -1,7 +1,7 @@
 """Finds the columns that DuckDB converts unasked, because they go into a column of another type.
 
 That happens in a UNION and its kind, and in an INSERT. DuckDB binds both sides to tell their types, but
-nothing here is executed.
+nothing here is executed. It cannot do so for an UPDATE or a MERGE, so all their columns count as converted.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from streamctl.sql.conditions import Node, nodes_of, parse_tree, text_of
 _Columns = list[tuple[str, Any]]
 """The name and DuckDB's type of each column of a query."""
 
-_COMBINES = re.compile(r"\b(union|intersect|except|insert)\b", re.IGNORECASE)
+_COMBINES = re.compile(r"\b(union|intersect|except|insert|update|merge)\b", re.IGNORECASE)
+_ASSIGNS = (duckdb.StatementType.UPDATE, duckdb.StatementType.MERGE_INTO)
 _NAME = r'(?:"(?:[^"]|"")*"|\w+)'
 _INSERT = re.compile(
     rf"\binsert\s+(?:or\s+\w+\s+)?into\s+(?P<table>{_NAME}(?:\.{_NAME})*)(?:\s+as\s+{_NAME})?"
@@ -60,8 +61,9 @@ def coercions_of(database: duckdb.DuckDBPyConnection, sql: str) -> Coerced:
     tree: Node = {}
     # The statement itself reports what cannot be bound.
     with suppress(duckdb.Error, RecursionError):
-        is_insert = database.extract_statements(sql)[-1].type == duckdb.StatementType.INSERT
-        if is_insert and (insert := _INSERT.search(sql)):
+        if (kind := database.extract_statements(sql)[-1].type) in _ASSIGNS:
+            return Coerced([sql])
+        if kind == duckdb.StatementType.INSERT and (insert := _INSERT.search(sql)):
             sql = sql[: insert.start()] + _AFTER_INSERT.sub("", sql[insert.end() :])
             target = _columns(database, f"from {insert['table']} select {insert['columns'] or '*'}")
             is_by_name = (insert["order"] or "").lower() == "name"

@@ -180,6 +180,9 @@ def test_whatever_makes_text_of_a_time_gets_the_stored_text_or_gives_a_warning(s
         "insert into x by name select t as b, p as a from TOPIC",
         "with w as (select t as u from TOPIC) insert into main.x (a) (from w) returning b",
         "insert into x (a) select * from (select t from TOPIC)",
+        "update x set a = o.t from TOPIC o",
+        "update x set a = (select max(p.at) from TOPIC)",
+        "merge into x using TOPIC o on a = o.s when matched then update set a = o.t",
         "select count(*) from (select t from TOPIC intersect select s from TOPIC)",
         "with w as (from TOPIC), v as (select s from w except select p.at from w) select count(*) from v",
         "select 1 where 'a' in (select s from TOPIC union all by name select t as s from TOPIC)",
@@ -193,7 +196,7 @@ def test_a_time_that_goes_into_a_column_of_text_gives_a_warning(session_of, sql)
     run(
         "create table x (a text, b timestamptz); insert into x select s, t from TOPIC;"
         "insert into x by name select t as b, s as a from TOPIC; insert into x (b) select p.at from TOPIC;"
-        "with w as (from TOPIC) select count(*) from (from w union from w);"
+        "with w as (from TOPIC) select count(*) from (from w union from w); update x set a = s from TOPIC;"
         "select t, s from TOPIC union by name select s, t from TOPIC; select 1"
     )
     assert not session.warnings()
