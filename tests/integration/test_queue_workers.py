@@ -206,7 +206,7 @@ def test_a_bounded_run_in_another_thread_raises_only_if_a_signal_may_have_stoppe
         else:
             asyncio.run(stop())
         assert isinstance(run.exception(TIMEOUT_S), type(None) if "program" in cause else StoppedError)
-    assert ("work may be left" in caplog.text) == ("program" in cause)
+    wait_until(lambda: ("work may be left" in caplog.text) == ("program" in cause))  # Another thread logs it.
 
 
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT])
