@@ -33,7 +33,7 @@ class LogDirsService:
             state=directory.state,
             reason=directory.reason,
             total_bytes=directory.space.total,
-            free_bytes=directory.space.free,
+            free_bytes=directory.free_bytes,
             replicas=[_replica(log) for log in self._logs if self._logs.directory_of(log) is directory],
             orphaned_logs=sorted(name for each in opened for name in each.orphaned),
             file_system=f"{self._logs.boot_id}/{opened[0].volume.file_system_id}" if is_known else "",

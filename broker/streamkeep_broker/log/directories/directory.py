@@ -72,6 +72,11 @@ class LogDirectory:
         return self._failed or self._stalled or self._full
 
     @property
+    def free_bytes(self) -> int:
+        """The latest measurement of free space, less what has been appended since."""
+        return max(self._free_now, 0)
+
+    @property
     def is_offline(self) -> bool:
         return bool(self._failed)
 

@@ -187,6 +187,17 @@ async def test_log_directories_are_described_with_what_lies_in_them(world: OneBr
 
 
 @simulated
+async def test_what_a_replica_has_grown_by_is_never_described_as_free_space(world: OneBroker) -> None:
+    await world.start()
+    call, producer = world.channel().call, world.producer()
+    (before,) = (await call(DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(), timeout_s=5)).dirs
+    for _ in range(3):
+        await producer.produce(item(TOPIC, make_batch([bytes(100_000)])))
+        (after,) = (await call(DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(), timeout_s=5)).dirs
+        assert 0 < sum(each.size_bytes for each in after.replicas) <= before.free_bytes - after.free_bytes
+
+
+@simulated
 async def test_a_partition_tells_who_has_written_to_it_and_who_did_so_last(world: OneBroker) -> None:
     await world.start()
     first, second = world.producer(), world.producer()
