@@ -168,7 +168,7 @@ class Shape:
         that word and the type that would read them, if there is one. Placeholders such as "n/a" do not count.
         """
         kinds = self._kinds - {"placeholder"}
-        if kinds - {"non-finite"} and kinds <= _NUMBERS | _QUOTED | {"non-finite"}:
+        if kinds and kinds <= _NUMBERS | _QUOTED | {"non-finite"}:
             digits = self._whole_digits + self._scale
             is_whole = kinds <= {"integer", "long", "quoted integer"}
             if is_whole and digits < len(str(2**63)):

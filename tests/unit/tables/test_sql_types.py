@@ -235,6 +235,15 @@ def test_a_union_that_changes_the_values_of_a_csv_file_warns(session_of, tmp_pat
     assert [effect in each for each in session.warnings()] == ([True] if effect else [])
 
 
+@pytest.mark.parametrize("value", [b"Infinity", b"-Infinity", b"NaN", b'"NaN"'])
+def test_comparing_a_field_without_a_finite_number_as_text_gives_a_warning(session_of, value):
+    session, run = session_of([b'{"a": null}', b'{"a": %b}' % value])
+    run("select a from TOPIC")
+    assert not session.warnings()
+    run("select count(*) from TOPIC where a in ('inf', 'nan')")
+    assert "--columns a=double" in session.warnings()[0]
+
+
 def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
     computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"
