@@ -124,7 +124,8 @@ class Sample:
         found = []
         if self._value_type != BINARY and (holds := self._texts.text_holds()):
             problem = f"'_value' holds {holds[0]} but is text, so it is compared letter by letter"
-            found.append(Lookalike("_value", Notice(f"{problem}; cast it first"), holds[0] == "integers"))
+            is_code = holds[0] == "integers" and not self._texts.has_placeholders
+            found.append(Lookalike("_value", Notice(f"{problem}; cast it first"), is_code))
         return Field("_value", self._value_type or TEXT, "inferred", tuple(found))
 
     def _add_keys(self, keys: Iterable[bytes]) -> None:

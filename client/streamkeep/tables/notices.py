@@ -40,7 +40,7 @@ class Lookalike(NamedTuple):
     """A text column, or a text member of one, whose values look like numbers or times.
 
     `notice` is the warning for a query that orders it. `is_code` means that the values are plain integers
-    or durations, for which at least a test of equality gives the right answer.
+    or durations without placeholders, for which at least a test of equality gives the right answer.
     """
 
     name: str
@@ -66,7 +66,8 @@ def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lo
             notice = Notice(f"{problem}; declare it as {fitting} in the type of {excerpt(field)}")
         else:
             notice = Notice(f"{problem}; cast it to {fitting} first")
-        yield Lookalike(name, notice, is_code=holds in ("integers", "durations"))
+        is_code = holds in ("integers", "durations") and not part.has_placeholders
+        yield Lookalike(name, notice, is_code=is_code)
 
 
 def missed_notice(topic: str, missed: Mapping[str, str]) -> Notice:

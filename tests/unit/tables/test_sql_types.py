@@ -244,6 +244,13 @@ def test_comparing_a_field_without_a_finite_number_as_text_gives_a_warning(sessi
     assert "--columns a=double" in session.warnings()[0]
 
 
+@pytest.mark.parametrize("sql", ["from TOPIC where a <> '1'", "from TOPIC l join TOPIC r on l.a = r.a"])
+def test_a_placeholder_among_whole_numbers_is_not_tested_for_equality_without_a_warning(session_of, sql):
+    session, run = session_of([b'{"a": "1"}', b'{"a": "n/a"}'])
+    run(f"select count(*) {sql}")
+    assert "--columns a=integer" in session.warnings()[0]
+
+
 def test_text_that_is_computed_from_a_time_or_beside_it_gives_no_warning(session_of):
     session, run = session_of([b'{"p": {"at": "2024-03-25T08:00:00Z", "n": 1}}'])
     computed = "max(hour(p.at))::varchar, max(p.n) || '!', arg_max(p.n, p.at)::text, max(p.at::date)::text"
