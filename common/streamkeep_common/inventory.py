@@ -45,6 +45,10 @@ class InventoryLog(NamedTuple):
     tier: TierNote | None = None
     may_be_tiered: bool = False
     """Whether its first records are gone, and its directory cannot say whether they are in a bucket."""
+    was_mirror: bool = False
+    """Whether a link or a restore has copied records into it."""
+    origin_id: bytes = b""
+    """The topic's id in the cluster where it was first created, if the directory records that."""
 
 
 class Inventory(NamedTuple):
@@ -64,7 +68,9 @@ class Inventory(NamedTuple):
 
 def to_json(inventory: Inventory) -> dict[str, Any]:
     logs = [
-        each._asdict() | {"topic_id": each.topic_id.hex(), "tier": each.tier and each.tier._asdict()}
+        each._asdict()
+        | {"topic_id": each.topic_id.hex(), "origin_id": each.origin_id.hex()}
+        | {"tier": each.tier and each.tier._asdict()}
         for each in inventory.logs
     ]
     return inventory._asdict() | {"directory_id": inventory.directory_id.hex(), "logs": logs}
@@ -78,7 +84,7 @@ def from_json(data: Mapping[str, Any]) -> Inventory:
             cluster_id=_name(data["cluster_id"]),
             cluster_epoch=_number(data["cluster_epoch"], 0, _MAX_EPOCH),
             broker_id=_number(data["broker_id"], 1, _MAX_INT32),
-            directory_id=_id(data["directory_id"]),
+            directory_id=parse_id(data["directory_id"]),
             logs=tuple(map(_log, data["logs"])),
             orphaned=_number(data.get("orphaned", 0), 0, _MAX_INT32),
             may_lack_notes=data.get("may_lack_notes") is not False,
@@ -92,11 +98,13 @@ def from_json(data: Mapping[str, Any]) -> Inventory:
 def _log(data: Mapping[str, Any]) -> InventoryLog:
     return InventoryLog(
         topic=_name(data["topic"]),
-        topic_id=_id(data["topic_id"]),
+        topic_id=parse_id(data["topic_id"]),
         partition=_number(data["partition"], 0, MAX_PARTITIONS_PER_TOPIC - 1),
         leader_epoch=_number(data["leader_epoch"], 0, _MAX_EPOCH),
         tier=None if data.get("tier") is None else tier_note(data["tier"]),
         may_be_tiered=data.get("may_be_tiered") is True,
+        was_mirror=data.get("was_mirror") is True,
+        origin_id=parse_id(data["origin_id"]) if data.get("origin_id") else b"",
     )
 
 
@@ -132,7 +140,8 @@ def _number(value: object, least: int, most: int) -> int:
     return value
 
 
-def _id(value: str) -> bytes:
+def parse_id(value: str) -> bytes:
+    """Parse an id in hexadecimal. Raises ValueError."""
     if len(value) != 2 * ID_BYTES or len(found := bytes.fromhex(value)) != ID_BYTES:
         raise ValueError(f"{value[:100]!r} is not an id of {ID_BYTES} bytes in hexadecimal")
     return found

@@ -150,7 +150,7 @@ class LogMaintenance:
         """Remove the files of deleted segments and logs, and measure the directory's free space.
 
         If the directory is full, retention runs first. If it has room, logs that failed to open are retried,
-        and a missing journal is created.
+        and a missing journal and missing notes are created.
         """
         if log_dir.directory.is_full:
             if log_dir.journal is not None:
@@ -164,6 +164,8 @@ class LogMaintenance:
         if (log_dir.unopened or log_dir.awaits_replay) and not log_dir.directory.is_full:
             await self._open_logs(log_dir)
         await self._create_journal(log_dir)
+        if not log_dir.directory.is_full:
+            await log_dir.note_origins()
 
     async def _open_logs(self, log_dir: OpenDirectory) -> None:
         """Try again to open the logs that failed to open. If one opens, notify the broker so that it hosts

@@ -1,8 +1,8 @@
 """Derives brokers and topics from the inventories of log directories, after all coordinators were lost.
 
-The directories tell which broker has which partition and which logs continue in a bucket, and nothing else.
-Every partition therefore starts without a leader, so that its replicas compare their logs, and every topic
-keeps all its records until an operator has configured it again.
+The directories tell which broker has which partition, which logs continue in a bucket and which topics are
+copies of others, and nothing else. Every partition therefore starts without a leader, so that its replicas
+compare their logs, and every topic keeps all its records until an operator has configured it again.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_REBUILT,
     BrokerRecord,
     MetadataRecord,
+    MirrorRecord,
     PartitionRecord,
     SettingRecord,
     TierRecord,
@@ -51,6 +52,13 @@ class FoundTopic:
     may_be_tiered: bool = False
     """Whether records that its logs lack may be in a bucket, although none has a note. It then gets
     `tier=on`, so that they do not count as deleted."""
+    was_mirror: bool = False
+    origin_id: bytes = b""
+
+    @property
+    def has_lost_origin(self) -> bool:
+        """Whether the topic is a copy of another one, whose id none of its logs records."""
+        return self.was_mirror and not self.origin_id
 
     @property
     def is_internal(self) -> bool:
@@ -217,6 +225,8 @@ def _find_topics(inventories: Sequence[Inventory]) -> list[FoundTopic]:
         topic.replicas.setdefault(log.partition, {})[inventory.broker_id] = inventory.directory_id
         topic.leader_epoch, topic.tier = log.leader_epoch, _latest(topic.tier, log.tier)
         topic.may_be_tiered |= log.may_be_tiered
+        topic.was_mirror |= log.was_mirror
+        topic.origin_id = log.origin_id or topic.origin_id
     return list(topics.values())
 
 
@@ -241,6 +251,8 @@ def _name_uniquely(topics: list[FoundTopic]) -> dict[str, str]:
 def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
     topic_id = topic.topic_id
     yield MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=topic.name, internal=topic.is_internal))
+    if topic.origin_id not in (b"", topic_id):
+        yield MetadataRecord(mirror=MirrorRecord(topic_id=topic_id, version=1, origin_id=topic.origin_id))
     tier = {"tier": "on"} if topic.may_be_tiered or (topic.tier is not None and topic.tier.is_on) else {}
     for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING | tier).items():
         yield MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value))

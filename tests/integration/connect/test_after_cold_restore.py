@@ -10,12 +10,18 @@ import pytest
 from click.testing import CliRunner
 
 from streamctl.main import cli
-from streamkeep import Admin, Producer
-from streamkeep.cluster_view import TopicView
+from streamkeep import Admin, Client, Producer
+from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.sql.sink import Sql
 from streamkeep.connect.testing import run_once
+from streamkeep.mirror.operations.plans import change_to
+from streamkeep.mirror.operations.steps import apply
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_WRITABLE
+from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -70,22 +76,27 @@ async def test_no_sink_skips_the_records_that_have_the_offsets_of_lost_ones(tmp_
     assert sorted(n for (n,) in execute(database, "SELECT n FROM orders")) == [*range(10), *range(100, 106)]
 
 
-async def test_a_sink_repeats_nothing_when_a_rebuild_has_forgotten_a_topics_origin(tmp_path):
-    database = tmp_path / "shop.db"
+async def test_a_sink_without_group_offsets_repeats_nothing_of_a_restored_topic_after_rebuilds(tmp_path):
+    database, origin_id = tmp_path / "shop.db", bytes(range(16))
     table = {"url": f"sqlite:///{database}", "table": "orders", "mode": "insert", "auto_create": True}
     sql = {"name": "rows", "connector": "sql", "topics": ["orders"], "config": table}
-    async with Cluster(tmp_path) as cluster, Admin(cluster.bootstrap) as admin:
-        await admin.create_topic("orders", partitions=1)
-        with mock.patch.object(TopicView, "origin_id", bytes(range(16))):
-            await order(cluster, range(3), sql)
-        with (
-            mock.patch("streamkeep.connect.tasks.sink.recoveries_of", return_value=1),
-            mock.patch.object(Sql, "write_range", side_effect=Crash),
-            pytest.raises(Crash),
-        ):
-            await order(cluster, [3], sql)
-        await order(cluster, [4], sql)
-        await admin.delete_topic("orders")
-        await admin.create_topic("orders", partitions=1)
-        await order(cluster, range(5, 12), sql)
-    assert [n for (n,) in execute(database, "SELECT n FROM orders")] == list(range(12))
+    async with Cluster(tmp_path) as cluster, Client(cluster.bootstrap) as client, Admin(client) as admin:
+        copied = MirrorChange(state=TOPIC_MIRROR, link="link", origin_id=origin_id)
+        await create_mirror(client, NewTopic(name="orders", partitions=1, mirror=copied))
+        mirror = await admin.describe_topic("orders")
+        promotion = change_to(TOPIC_WRITABLE, mirror)
+        promotion.promotions.add()
+        await apply(client, [mirror], [promotion])
+        await order(cluster, range(3), sql)
+        await until(lambda: list(cluster.data_dir(1).glob("orders-*/origin")))
+        await admin.delete_groups(["connect.rows"])
+    for number in (3, 4):
+        shutil.rmtree(tmp_path / "coordinator-1")
+        cluster = Cluster(tmp_path)
+        where = ["--data-dir", str(tmp_path / "coordinator-1"), "--address", reserve_address()]
+        said = CliRunner().invoke(cli, ["coordinator", "rebuild", "--yes", *where, str(cluster.data_dir(1))])
+        assert said.exit_code == 0 and "id of its source" not in said.output, said.output
+        async with cluster, Admin(cluster.bootstrap) as admin:
+            assert (await admin.describe_topic("orders")).mirror.origin_id == origin_id
+            await order(cluster, [number], sql)
+    assert [n for (n,) in execute(database, "SELECT n FROM orders")] == list(range(5))

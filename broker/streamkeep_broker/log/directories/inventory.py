@@ -5,13 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError, read_identity
+from streamkeep_broker.log.directories.origin_note import read_origin
 from streamkeep_broker.log.directories.partition_name import ORPHANED_SUFFIX, parse_directory_name
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
 from streamkeep_broker.log.directories.tier_note import read_tier_note
 from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, read_checkpoints
 from streamkeep_broker.log.sealed_text import BrokenSealError
-from streamkeep_broker.log.segment.files import LEADER_EPOCHS_NAME, LOG_SUFFIX, offset_of
+from streamkeep_broker.log.segment.files import CUT_EPOCH_NAME, LEADER_EPOCHS_NAME, LOG_SUFFIX, offset_of
 from streamkeep_common.inventory import Inventory, InventoryLog
 from streamkeep_common.seams import Disk
 
@@ -36,6 +37,8 @@ def take_inventory(disk: Disk, path: Path) -> Inventory:
             _leader_epoch(disk, path / name),
             read_tier_note(disk, path / name),
             may_be_tiered=name in trimmed,
+            was_mirror=disk.exists(path / name / CUT_EPOCH_NAME),
+            origin_id=read_origin(disk, path / name),
         )
         for name in names
         if (parsed := parse_directory_name(name)) is not None

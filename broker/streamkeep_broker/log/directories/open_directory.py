@@ -23,6 +23,7 @@ from streamkeep_broker.log.directories.identity import (
     note_journal,
 )
 from streamkeep_broker.log.directories.journal_writer import Journal
+from streamkeep_broker.log.directories.origin_note import keep_origin
 from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
 from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
@@ -45,6 +46,7 @@ LOGS_PER_TURN = 500
 """How many logs to process before yielding to the event loop."""
 
 EPOCH_FILES_PER_TURN = 20
+ORIGIN_FILES_PER_ROUND = 100
 
 _logger = logging.getLogger(__name__)
 
@@ -227,6 +229,21 @@ class OpenDirectory:
                 return
             if number % EPOCH_FILES_PER_TURN == 0:
                 await asyncio.sleep(0)
+
+    async def note_origins(self) -> None:
+        """Record the origin id of each restored or mirrored topic beside its log, some logs at a time."""
+        due = (log for log in self.logs.values() if log.origin_id != log.noted_origin_id)
+        for log in list(islice(due, ORIGIN_FILES_PER_ROUND)):
+            if log.is_suspended:
+                continue
+            origin_id = log.origin_id
+            try:
+                await self.volume.run_blocking(partial(keep_origin, self._disk, log.path, origin_id))
+            except OSError as error:
+                if self.logs.get(log.path.name) is log:  # otherwise its directory has been renamed
+                    self.write_failed(error)
+                return
+            log.noted_origin_id = origin_id
 
     def flush_if_needed(self, log: PartitionLog) -> None:
         """Schedule a low-priority flush of the log if it has unflushed data."""

@@ -13,6 +13,8 @@ compaction-copied                 the same, for batches that arrived already com
 replace-segments                  the intent to install that output (see `compaction.replacement`)
 begin-anew                        the intent to discard the whole log (see `full_truncation`)
 mirror                            the latest truncation that a mirror's log has applied (see `cut_epoch`)
+origin                            the first id of a restored or mirrored topic (see `origin_note`)
+tier                              where the log continues in a bucket (see `tier_note`)
 lost                              a marker: this log replaces one whose files were lost
 incomplete                        a marker: the journal could not restore the end of this log
 """

@@ -194,7 +194,7 @@ def _findings(rebuilt: Rebuilt, inventories: list[Inventory]) -> list[Finding]:
     is_older = any(each.may_lack_notes for each in inventories)
     return [
         kinds.SIZES_UNKNOWN(),
-        kinds.ORIGINS_FORGOTTEN(),
+        *(kinds.ORIGIN_UNKNOWN(topic=each.name) for each in rebuilt.topics if each.has_lost_origin),
         *(kinds.TOPIC_RENAMED(topic=name, why=why) for name, why in rebuilt.renamed.items()),
         *([kinds.ORPHANS_LEFT_OUT(logs=counted(orphaned, "orphaned log"))] if orphaned else []),
         *([kinds.LEVEL_HIGHEST()] if is_older else []),

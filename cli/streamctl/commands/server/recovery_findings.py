@@ -51,13 +51,13 @@ SIZES_UNKNOWN: Final = Kind(
     "replication factor. If one was left out, topics may be absent or have fewer replicas, or fewer "
     "partitions, which sends keys to other partitions. Compare these numbers with what you expect.",
 )
-ORIGINS_FORGOTTEN: Final = Kind(
-    "origins-forgotten",
+ORIGIN_UNKNOWN: Final = Kind(
+    "origin-unknown",
     Severity.WARNING,
-    "Topics that were restored or failed over lose the id of their source. A stateful Streams application "
-    "that reads one stops until `streamctl group reset APP --shift-by 0`. A SQL sink whose group has no "
-    "offsets, or that only release 0.2.0 has run, writes every record again, unless you first set topic_id "
-    "in its offsets table to the topic's new id.",
+    "Topic {topic} was restored or mirrored, but its logs do not record the id of its source, as release "
+    "0.2.0 did not store it. A stateful Streams application that reads it stops until `streamctl group reset "
+    "APP --shift-by 0`. A SQL sink writes every record again, unless you first set topic_id in its offsets "
+    "table to the topic's id, without hyphens.",
 )
 TOPIC_RENAMED: Final = Kind(
     "rebuilt-topic-renamed", Severity.WARNING, "One topic is now named {topic}, because {why}."

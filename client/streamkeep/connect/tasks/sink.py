@@ -10,8 +10,6 @@ from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
 from functools import partial
 
-import msgspec
-
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
@@ -164,17 +162,9 @@ class SinkRun:
         """
         offset, metadata = fallback
         if isinstance(self._writer.sink, TransactionalSink):
-            stored = buffer.start = await self._writer.sink.stored_offset(buffer.partition)
-            last = None if committed is None else metadata_of(committed)
-            if not stored and last is not None and last.topic_id not in ("", buffer.partition.topic_id):
-                # A group's offsets are deleted with their topic, so this is the same log: a rebuild of the
-                # coordinators forgets the id that a restored or mirrored topic shared with its source.
-                stored = await self._writer.sink.stored_offset(
-                    buffer.partition._replace(topic_id=last.topic_id)
-                )
-                buffer.stored_under = last.topic_id
-            await self._refuse_reused(buffer, stored, committed)
-            buffer.end = stored or offset
+            buffer.start = await self._writer.sink.stored_offset(buffer.partition)
+            await self._refuse_reused(buffer, committed)
+            buffer.end = buffer.start or offset
         else:
             if (
                 committed is not None
@@ -185,32 +175,28 @@ class SinkRun:
             buffer.plan = metadata if (metadata.until or 0) > offset else None
         await self._commit(buffer, buffer.end, buffer.plan or self._metadata)
 
-    async def _refuse_reused(
-        self, buffer: PartitionBuffer, stored: int, committed: CommittedOffset | None
-    ) -> None:
+    async def _refuse_reused(self, buffer: PartitionBuffer, committed: CommittedOffset | None) -> None:
         """Raise Refused if the stored offset has passed a forced recovery without the cluster's knowledge."""
         known = 0
         if committed is not None:
             known = max(committed.offset, (metadata_of(committed) or self._metadata).until or 0)
         client = self._runtime.client
         topic = client.metadata.view.topics.get(buffer.key.topic)
-        if stored <= known or topic is None or topic.mirror.state in MIRROR_STATES:
+        if buffer.start <= known or topic is None or topic.mirror.state in MIRROR_STATES:
             return  # A mirror gets the same records again.
         if (branch := topic.branch_offset(buffer.key.partition)) is not None:
             known = max(known, branch + 1)  # the records below it are from another cluster
         for offset in await recovery_offsets(client, buffer.partition):
-            if known <= offset < stored:
+            if known <= offset < buffer.start:
                 raise Refused(
-                    f"the sink has stored offset {stored} for {buffer.key}, but the cluster was "
+                    f"the sink has stored offset {buffer.start} for {buffer.key}, but the cluster was "
                     f"restored, and has other records from offset {offset} on. To write them, lower the "
                     f"stored offset to {offset}: for `sql`, that is next_offset in its offsets table. If the "
                     f"sink has written them already, move the group {self._definition.group} to offset "
-                    f"{stored} with `streamctl group reset`"
+                    f"{buffer.start} with `streamctl group reset`"
                 )
 
     async def _commit(self, buffer: PartitionBuffer, offset: int, metadata: SinkMetadata) -> None:
-        if isinstance(self._writer.sink, TransactionalSink):
-            metadata = msgspec.structs.replace(metadata, topic_id=buffer.stored_under)
         await self._input.commit(buffer, offset, metadata)
         if not isinstance(self._writer.sink, TransactionalSink):
             copied = await self._checkpoints.send(
@@ -249,7 +235,6 @@ class SinkRun:
             async with aclosing(SinkWriter(factory, self._progress, self._dead_letters)) as writer:
                 await writer.open()
                 await writer.write(span, buffer.take(span), commit_plan)
-        buffer.stored_under = buffer.partition.topic_id
         await self._commit(buffer, span.end, self._metadata)
         buffer.start, buffer.plan = span.end, None
         # Successful writes to other partitions must not reset the retries of one that keeps failing.

@@ -32,13 +32,11 @@ class SinkMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     If `until` is set, the sink has begun to write the records from the committed offset up to `until`, and
     must repeat exactly that range after a crash. `layout` is then the hash of the settings to repeat it with.
     A TransactionalSink repeats nothing, and sets `until` only for its first write after a forced recovery.
-    Its `topic_id` is the one under which it has stored the offset.
     """
 
     id: str
     until: int | None = None
     layout: str = ""
-    topic_id: str = ""
 
 
 class PartitionBuffer:
@@ -59,8 +57,6 @@ class PartitionBuffer:
 
         That write must be repeated first, with exactly the same range of offsets.
         """
-        self.stored_under = partition.topic_id
-        """The topic id under which a TransactionalSink has stored the partition's offset."""
         self.recoveries = 0
         """How many forced recoveries the partition had been through at this buffer's latest write."""
         self.records: list[Record] = []

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
-from streamkeep_common.image import ClusterImage, apply
+from streamkeep_common.image import MAX_FEATURE_LEVEL, ClusterImage, apply
 from streamkeep_common.inventory import Inventory, InventoryLog, from_json, to_json
 from streamkeep_common.topics import TRANSACTIONS_PARTITIONS, TRANSACTIONS_TOPIC, check_topic_name
 from streamkeep_coordinator.metadata.rebuild import rebuild
@@ -22,7 +22,7 @@ def directory(broker_id, *logs, cluster_id="c"):
 
 
 def image_of(*inventories):
-    return apply(ClusterImage(), rebuild(inventories).records(), 1)[0]
+    return apply(ClusterImage(feature_level=MAX_FEATURE_LEVEL), rebuild(inventories).records(), 1)[0]
 
 
 def test_a_rebuilt_topic_keeps_everything_and_waits_for_its_replicas_in_a_later_epoch():
@@ -36,6 +36,16 @@ def test_a_log_that_may_continue_in_a_bucket_gets_tier_on_unless_the_bucket_is_i
     found = [directory(1, log("t")._replace(may_be_tiered=True)), directory(2, log("t"))]
     assert image_of(*found).topic("t").settings["tier"] == "on"
     assert not rebuild(found, ignores_bucket=True).topics[0].may_be_tiered
+
+
+def test_a_copy_keeps_the_origin_id_that_its_latest_log_records():
+    outdated = log("t")._replace(was_mirror=True, origin_id=b"o" * 16)
+    latest = outdated._replace(leader_epoch=2, origin_id=b"n" * 16)
+    without = outdated._replace(leader_epoch=3, origin_id=b"")
+    found = [directory(1, latest), directory(2, outdated), directory(3, without)]
+    assert [from_json(json.loads(json.dumps(to_json(each)))) for each in found] == found
+    assert image_of(*found).topic("t").mirror.origin_id == b"n" * 16
+    assert not rebuild(found).topics[0].has_lost_origin
 
 
 def test_a_partition_without_any_replica_is_reported():
@@ -102,7 +112,12 @@ def test_a_rebuild_that_visibly_lacks_logs_needs_its_own_option(tmp_path, found,
     assert (tmp_path / "new").exists()
 
 
+def test_a_rebuild_names_each_copy_whose_origin_is_unknown(tmp_path):
+    logs = log("copy")._replace(was_mirror=True), log("own", created=2), *internal_logs()
+    said = " ".join(rebuild_command(tmp_path, [directory(1, *logs)]).stderr.split())
+    assert "Topic copy was restored or mirrored" in said and "Topic own" not in said
+
+
 def test_a_rebuild_that_looks_complete_says_what_it_cannot_know(tmp_path):
     result = rebuild_command(tmp_path, [directory(each, log("t"), *internal_logs()) for each in (1, 2)])
     assert result.exit_code == 0 and "UNKNOWN" in result.stderr
-    assert "lose the id of their source" in " ".join(result.stderr.split())
