@@ -71,7 +71,11 @@ AMOUNTS: Schema = {
 LINK_SOURCE = ("bootstrap", "ca_file", "certificate_file", "key_file", "server_name", "user")
 DEFINITIONS: dict[str, Schema] = {
     "strings": STRINGS,
-    "scalars": {"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}},
+    # They are joined with commas.
+    "scalars": {
+        "type": "object",
+        "additionalProperties": {"type": ["string", "number", "boolean"], "pattern": "^[^,]*$"},
+    },
     "names": NAMES,
     "host": HOST,
     "hosts": array(HOST),
@@ -100,7 +104,10 @@ DEFINITIONS: dict[str, Schema] = {
         loadBalancerSourceRanges=NAMES,
         externalTrafficPolicy={"enum": ["Cluster", "Local"]},
     ),
-    "issuerRef": {**record(name=TEXT, kind=TEXT, group=TEXT), "dependencies": {"kind": ["name"]}},
+    "issuerRef": {
+        **record(name=TEXT, kind=TEXT, group=TEXT),
+        "dependencies": {"kind": ["name"], "group": ["name"]},
+    },
     "secretsByRole": record(**dict.fromkeys(ROLES, TEXT)),
     "topics": array(
         record(

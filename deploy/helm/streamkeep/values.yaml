@@ -29,7 +29,8 @@ image:
 
 # Options for all pods: `labels`, `annotations`, `nodeSelector`, `tolerations`, `affinity`, `priorityClassName`,
 # `serviceAccountName` and `securityContext`, as well as further `env`, `volumes` and `volumeMounts`. Each workload's
-# `pod` takes the same options. Its maps are merged with these, and its lists replace them.
+# `pod` takes the same options. Its maps are merged with these, and its lists replace them. Anti-affinity terms
+# are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts.
 # @schema pod
 pods: {}
 # Leave the pods' `fsGroup` to the platform, as OpenShift demands.
@@ -167,14 +168,15 @@ certificates:
 networkPolicy:
   # Close all ports but those that are needed.
   enabled: true
-  # The peers that may use the cluster and the registry from inside Kubernetes. If empty, everybody may.
+  # The peers that may use the cluster and the registry from inside Kubernetes. If empty, everybody may. The ports
+  # of `outside` stay open to all, pods included.
   # @schema peers
   clients: []
-  # The peers that may scrape metrics.
+  # The peers that may scrape metrics. If empty, nobody may.
   # @schema peers
   monitoring:
   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
-  # The peers that may reach the console, which speaks plain HTTP to its proxy.
+  # The peers that may reach the console, which speaks plain HTTP to its proxy. If empty, nobody may.
   # @schema peers
   ingress:
   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}
@@ -184,7 +186,8 @@ networkPolicy:
 topics: []
 # Users to create, each with a `name`. The password is the key `password` of the secret `passwordSecret`. Without that
 # option, it is generated once into the secret NAME-user-USER. An existing user's password is changed to the secret's
-# only with `updatePassword: true`.
+# only with `updatePassword: true`. The names of enabled components are refused, and so is `admin` unless
+# `security.superUsers` lists it, because such a user would have their rights.
 # @schema users
 users: []
 # ACLs to add. Each has a `principal`, and a `role` or `operations`. It applies to `topics`, `groups`,

@@ -10,7 +10,8 @@ from streamkeep.testing import Cluster as SecuredCluster
 from streamkeep_chart.connection import connect
 from streamkeep_chart.guards import check_removals
 from streamkeep_chart.plan import JobError
-from streamkeep_chart.provision import provision
+from streamkeep_chart.provision import has_topic_defaults, provision
+from streamkeep_chart.verify import verify
 from tests.support.processes.cluster import Cluster
 from tests.unit.deploy.chart import SWITCHES, MemoryNamespace, plan_of, release
 
@@ -74,6 +75,22 @@ async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothin
         await admin.describe_topic("anyway")
     await apply("second", updatePassword=True)
     assert await principal("second") == "User:ana"
+
+
+async def test_a_healthy_cluster_fails_the_test_if_it_lacks_what_the_values_list(environment):
+    await verify(plan_of(ONE_OF_EACH), environment, attempts=1)
+    values = {"brokers": {"count": 2}, "topics": [{"name": "absent"}], "users": [{"name": "nobody"}]}
+    with pytest.raises(JobError, match="coordinator 2, coordinator 3, broker 2, topic absent, user nobody"):
+        await verify(plan_of(values), environment, attempts=1)
+
+
+async def test_topics_wait_for_the_coordinators_new_defaults(environment):
+    async with connect(environment) as admin:
+        running = int((await admin.describe_coordinator_settings(1))["default_partitions"].value)
+    for partitions in (running, running + 1):
+        settings = {"default_partitions": partitions, "default_tier": False}
+        plan = plan_of({"coordinators": {"settings": settings}})
+        assert await has_topic_defaults(plan, environment) == (partitions == running)
 
 
 async def test_a_broker_is_removed_only_when_the_cluster_says_that_it_is_empty(tmp_path):

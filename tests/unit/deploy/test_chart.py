@@ -199,6 +199,39 @@ def test_pod_options_reach_every_pod_and_a_workload_can_override_them():
             assert container["image"] == f"example.com/s@{image['digest']}"
 
 
+def test_an_empty_list_of_scrapers_or_proxies_admits_nobody():
+    resources = release(EVERYTHING | {"networkPolicy": {"monitoring": [], "ingress": []}})
+    rules = [rule for each in of_kind(resources, "NetworkPolicy") for rule in each["spec"]["ingress"]]
+    ports = {each["port"] for rule in rules for each in rule["ports"]}
+    assert ports == {7101, 7111, 7201, 7202, 7211, 7212, 8081, 9092, 9094}
+
+
+def test_further_anti_affinity_does_not_replace_the_charts():
+    kind, term = "requiredDuringSchedulingIgnoredDuringExecution", {"topologyKey": "room"}
+    values = {"brokers": {"antiAffinity": "hard"}, "pods": {"affinity": {"podAntiAffinity": {kind: [term]}}}}
+    spec = pod_of(named(release(values), "StatefulSet", f"{NAME}-broker"))["spec"]
+    keys = [each["topologyKey"] for each in spec["affinity"]["podAntiAffinity"][kind]]
+    assert keys == ["kubernetes.io/hostname", "room"]
+
+
+def test_options_of_the_bucket_keep_their_values():
+    tier = {"enabled": True, "url": "s3://a/b", "options": {"a": 2**23, "b": True, "c": "d"}}
+    (container,) = pod_of(named(release({"tier": tier}), "StatefulSet", f"{NAME}-broker"))["spec"][
+        "containers"
+    ]
+    assert {"name": "STREAMKEEP_BROKER_TIER_OPTIONS", "value": "a=8388608,b=true,c=d"} in container["env"]
+
+
+def test_argo_cd_provisions_at_every_sync_although_a_new_password_changes_no_manifest():
+    (job,) = [each for each in of_kind(release({}), "Job") if "provision" in each["metadata"]["name"]]
+    assert job["metadata"]["annotations"] == {"argocd.argoproj.io/sync-options": "Force=true,Replace=true"}
+
+
+def test_a_password_for_the_admin_takes_an_explicit_super_user():
+    values = {"users": [{"name": "admin"}], "security": {"superUsers": ["User:admin"]}}
+    assert [each.name for each in plan_of(values).users] == ["admin"]
+
+
 def test_the_chart_can_be_a_dependency_twice(tmp_path):
     shutil.copytree(CHART, tmp_path / "charts" / "streamkeep")
     needs = [
@@ -248,6 +281,12 @@ def test_the_chart_can_be_a_dependency_twice(tmp_path):
         ({"mirror": {"enabled": True}}, "mirror.link"),
         ({"monitoring": {"enabled": True, "alerts": {"StreamkeepNope": {"for": "1m"}}}}, "StreamkeepNope"),
         ({"fullnameOverride": "1shop"}, "fullnameOverride"),
+        ({"users": [{"name": "admin"}]}, "User:admin"),
+        (SWITCHES["backup"] | {"users": [{"name": "backup"}]}, "User:backup"),
+        ({"brokers": {"pod": {"serviceAccountName": "mine"}}}, "serviceAccountAnnotations"),
+        ({"security": {"enabled": False}, "quotas": [{"principal": "User:a", "fetch": 1}]}, "ANONYMOUS"),
+        ({"tier": {"options": {"region": "a,b=c"}}}, "region"),
+        ({"certificates": {"source": "certManager", "issuerRef": {"group": "a"}}}, "name"),
     ],
 )
 def test_a_mistake_in_the_values_is_refused(values, named_in_error):

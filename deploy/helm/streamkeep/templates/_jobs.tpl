@@ -45,6 +45,10 @@ acls:
 {{- with .replicationFactor }}{{ $_ := set $topic "replication_factor" . }}{{ end -}}
 {{- $_ := set $topics .name $topic -}}
 {{- end -}}
+{{- $defaults := dict -}}
+{{- range $setting, $text := include "streamkeep.texts" .Values.coordinators.settings | fromJson -}}
+{{- if hasPrefix "default_" $setting }}{{ $_ := set $defaults $setting $text }}{{ end -}}
+{{- end -}}
 {{- $outsideNames := list -}}
 {{- range (include "streamkeep.servers" . | fromJson).servers }}{{ if .outside }}{{ $outsideNames = append $outsideNames .host }}{{ end }}{{ end -}}
 {{- $components := .Values.security.enabled | ternary (include "streamkeep.componentAcls" . | fromYaml).acls nil -}}
@@ -63,6 +67,7 @@ acls:
   "acls" (concat ($components | default list) .Values.acls | default list)
   "quotas" .Values.quotas
   "tier_url" (.Values.tier.enabled | ternary .Values.tier.url "")
+  "topic_defaults" $defaults
   "topics" $topics) -}}
 {{- end -}}
 
@@ -131,7 +136,8 @@ containers:
   - {name: {{ .name }}, mountPath: /{{ .name }}, readOnly: true}
   {{- end }}
 volumes:
-- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ $job }}}}
+{{- /* A test compares the cluster with the values last applied, which a refused upgrade has not changed. */}}
+- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ eq $job "test" | ternary "provision" $job }}}}
 {{- range slice . 2 }}
 - {{ toJson . }}
 {{- end }}

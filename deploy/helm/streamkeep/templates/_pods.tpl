@@ -50,7 +50,12 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 {{- /* Any user will do. This group makes volumes writable and secrets readable. */ -}}
 {{- if not $root.Values.openShift }}{{ $_ := set $security "fsGroup" 1000 }}{{ end -}}
 {{- $spec = mergeOverwrite (dict "enableServiceLinks" false "automountServiceAccountToken" false "securityContext" $security) $spec -}}
+{{- $apart := deepCopy (dig "affinity" "podAntiAffinity" dict $spec) -}}
+{{- range $kind, $terms := $apart -}}
+{{- $_ := set $apart $kind (concat $terms (dig "affinity" "podAntiAffinity" $kind list $options)) -}}
+{{- end -}}
 {{- $_ := mergeOverwrite $spec (pick $options "nodeSelector" "tolerations" "affinity" "priorityClassName" "securityContext") -}}
+{{- with $apart }}{{ $_ := mergeOverwrite $spec.affinity.podAntiAffinity . }}{{ end -}}
 {{- /* A pod that has an account of its own needs that account's permissions. */ -}}
 {{- $_ := merge $spec (pick $options "serviceAccountName") -}}
 {{- range $root.Values.image.pullSecrets -}}
@@ -103,7 +108,7 @@ spec:
 
 {{- define "streamkeep.tierOptions" -}}
 {{- $pairs := list -}}
-{{- range $name, $value := .Values.tier.options }}{{ $pairs = append $pairs (printf "%s=%v" $name $value) }}{{ end -}}
+{{- range $name, $value := .Values.tier.options }}{{ $pairs = append $pairs (printf "%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value))) }}{{ end -}}
 {{- join "," $pairs -}}
 {{- end -}}
 

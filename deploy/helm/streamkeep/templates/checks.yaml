@@ -21,6 +21,9 @@
   "security.oidc.issuer" $values.security.oidc.issuer -}}
 {{- if $isSet }}{{ fail (printf "%s needs security.enabled" $name) }}{{ end -}}
 {{- end -}}
+{{- range $values.quotas }}{{ if not (has (.principal | default "User:*") (list "User:*" "User:ANONYMOUS")) -}}
+{{- fail (printf "a quota for %s needs security.enabled, because every client is User:ANONYMOUS without it" .principal) -}}
+{{- end }}{{ end -}}
 {{- end -}}
 {{- with $values.security.oidc }}{{ if and .serviceAccounts (not .issuer) -}}
 {{- fail "security.oidc.serviceAccounts needs security.oidc.issuer" -}}
@@ -29,6 +32,10 @@
 {{- if and .issuerRef (ne .source "certManager") }}{{ fail "certificates.issuerRef needs certificates.source certManager" }}{{ end -}}
 {{- if and .secrets (ne .source "existing") }}{{ fail "certificates.secrets needs certificates.source existing" }}{{ end -}}
 {{- end -}}
+
+{{- range list "brokers" "backup" }}{{ if (get $values .).pod.serviceAccountName -}}
+{{- fail (printf "%s.pod.serviceAccountName cannot replace the chart's account: use brokers.serviceAccountAnnotations" .) -}}
+{{- end }}{{ end -}}
 
 {{- if and $values.console.enabled (not $values.console.url) }}{{ fail "console.enabled needs console.url" }}{{ end -}}
 {{- if and $values.tier.enabled (not $values.tier.url) }}{{ fail "tier.enabled needs tier.url" }}{{ end -}}
@@ -49,7 +56,13 @@
 {{- fail (printf "topic %q has replicationFactor %v, but brokers.count is %v" .name .replicationFactor $values.brokers.count) -}}
 {{- end -}}
 {{- end -}}
+{{- /* A password and a certificate with the same name are one principal. */ -}}
+{{- $taken := has "User:admin" $values.security.superUsers | ternary list (list "admin") -}}
+{{- range (include "streamkeep.componentAcls" . | fromYaml).acls }}{{ $taken = append $taken (trimPrefix "User:" .principal) }}{{ end -}}
 {{- range $values.users -}}
+{{- if has .name $taken -}}
+{{- fail (printf "user %q would get all rights of the chart's own User:%s: choose another name" .name .name) -}}
+{{- end -}}
 {{- if not (or .passwordSecret (regexMatch "^[a-z0-9]+([.-][a-z0-9]+)*$" .name)) -}}
 {{- fail (printf "user %q needs a passwordSecret, because its name cannot be part of a secret's name" .name) -}}
 {{- end -}}

@@ -28,12 +28,14 @@ spec:
   podSelector:
     matchLabels: {{- include "streamkeep.selector" (list $ $component) | nindent 6 }}
   policyTypes: [Ingress]
-  ingress:
+  {{- $ingress := list }}
   {{- range $kind, $ports := $rules }}
-  - ports: [{{ range $ports }}{port: {{ . }}}, {{ end }}]
-    {{- with eq $kind "clients" | ternary $clients (get $peers $kind) }}
-    from: {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- $rule := dict "ports" list }}
+  {{- range $ports }}{{ $_ := set $rule "ports" (append $rule.ports (dict "port" .)) }}{{ end }}
+  {{- with eq $kind "clients" | ternary $clients (get $peers $kind) }}{{ $_ := set $rule "from" . }}{{ end }}
+  {{- /* A rule without peers admits everybody. */}}
+  {{- if or $rule.from (has $kind (list "clients" "outside")) }}{{ $ingress = append $ingress $rule }}{{ end }}
   {{- end }}
+  ingress: {{ toJson $ingress }}
 {{- end }}
 {{- end }}

@@ -14,13 +14,15 @@ certificate: admin
 
 {{- $program := include "streamkeep.jobProgram" (list . "provision" dict) -}}
 {{- $pod := include "streamkeep.pod" (list . "provision" .Values.jobs) -}}
-{{- /* A Job cannot be changed or run again, so each revision has its own. Under Argo CD the revision is always 1. */ -}}
+{{- /* A Job cannot be changed or run again, so each revision has its own. */ -}}
 {{- $suffix := print .Release.Revision $program $pod | sha256sum | trunc 8 -}}
+{{- /* Under Argo CD the revision is always 1, and a changed secret changes no manifest. So each sync replaces the Job. */ -}}
+{{- $again := dict "annotations" (dict "argocd.argoproj.io/sync-options" "Force=true,Replace=true") -}}
 {{ $program }}
 ---
 apiVersion: batch/v1
 kind: Job
-{{ include "streamkeep.metadata" (list . "provision" (print "provision-" $suffix)) }}
+{{ include "streamkeep.metadata" (list . "provision" (print "provision-" $suffix) $again) }}
 spec:
   backoffLimit: 3
   template: {{- $pod | nindent 4 }}

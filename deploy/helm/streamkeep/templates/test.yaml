@@ -1,11 +1,6 @@
 {{- define "streamkeep.pod.test" -}}
 certificate: admin
-restartPolicy: Never
-tmp: 16Mi
-containers:
-- name: health
-  args: [cluster, health, --wait, --timeout, "60"]
-  env: [{{ include "streamkeep.bootstrapVariable" . }}]
+{{ include "streamkeep.jobPod" (list . "test") }}
 {{- end -}}
 
 {{- $pod := include "streamkeep.pod" (list . "test" .Values.jobs) | fromYaml -}}

@@ -1,4 +1,4 @@
-"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|renew`."""
+"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|renew|test`."""
 
 from __future__ import annotations
 
@@ -13,12 +13,16 @@ from streamkeep_chart import guards, secrets
 from streamkeep_chart.kubernetes import ApiServer
 from streamkeep_chart.plan import JobError, Plan
 from streamkeep_chart.provision import provision
+from streamkeep_chart.verify import verify
 from streamkeep_common.seams.real.clock import RealClock
 
 
 def run(job: str, plan: Plan) -> None:
     if job == "provision":
         asyncio.run(provision(plan, os.environ, Path("/passwords")))
+        return
+    if job == "test":
+        asyncio.run(verify(plan, os.environ))
         return
     namespace = ApiServer(plan.namespace)
     now = datetime.fromtimestamp(RealClock().now_ms() / 1000, UTC)

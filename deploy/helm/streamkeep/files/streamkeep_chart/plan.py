@@ -33,7 +33,8 @@ class User:
 class Plan:
     """`labels` select the release's objects, and `trust` says where its CA comes from.
 
-    `acls` and `quotas` have the form of the values.
+    `acls` and `quotas` have the form of the values. `topic_defaults` are the coordinators' settings
+    that decide what a new topic gets.
     """
 
     name: str
@@ -50,6 +51,7 @@ class Plan:
     acls: list[dict[str, Any]]
     quotas: list[dict[str, Any]]
     tier_url: str
+    topic_defaults: dict[str, str]
     topics: dict[str, dict[str, Any]]
 
     @classmethod

@@ -17,6 +17,7 @@ from streamkeep import Password, StreamkeepError
 from streamkeep_chart.connection import connect
 from streamkeep_chart.plan import JobError, Plan, User
 from streamkeep_common.errors import AuthenticationFailedError
+from streamkeep_common.settings import COORDINATOR_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
 
 RETRY_S = 1
@@ -44,13 +45,14 @@ async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path)
             await _apply_user(user, Password(user.name, file=passwords / str(index)), environment)
         except (JobError, StreamkeepError, ValueError) as error:
             failures.append(f"user {user.name}: {error}")
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as topics:
-        print(_topics_file(plan), file=topics, flush=True)
-        failures += [
-            f"streamctl {' '.join(command)} failed; its error is above"
-            for command in (*_declared(plan, topics.name), *_membership(plan, cluster))
-            if not await _streamctl(command, environment)
-        ]
+    failures += [
+        f"streamctl {' '.join(command)} failed; its error is above"
+        for command in (*_declared(plan), *_membership(plan, cluster))
+        if not await streamctl(command, environment)
+    ]
+    # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
+    if plan.topics and not await _apply_topics(plan, environment):
+        failures.append("streamctl topic apply failed; its error is above")
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
@@ -89,7 +91,7 @@ async def _apply_user(user: User, password: Password, environment: Mapping[str, 
             "Correct the secret, or set updatePassword: true for this user"
         )
     command = ["user", verb, f"--new-password-file={password.file}", TIMEOUT, "--", user.name]
-    if not await _streamctl(command, environment):
+    if not await streamctl(command, environment):
         raise JobError(f"`user {verb}` failed; its error is above")
 
 
@@ -107,9 +109,34 @@ async def _is_accepted(password: Password, environment: Mapping[str, str]) -> bo
     return True
 
 
-def _declared(plan: Plan, topics_path: str) -> Iterator[list[str]]:
-    """Yield the commands for what the values list. A topic can be tiered only once there is a bucket."""
-    for acl in plan.acls:
+async def _apply_topics(plan: Plan, environment: Mapping[str, str]) -> bool:
+    if not await has_topic_defaults(plan, environment):
+        print("Waiting for the coordinators to restart with their new defaults for topics")
+        while not await has_topic_defaults(plan, environment):  # noqa: ASYNC110 (only polling can tell)
+            await asyncio.sleep(RETRY_S)
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as topics:
+        print(_topics_file(plan), file=topics, flush=True)
+        return await streamctl(["topic", "apply", topics.name, TIMEOUT], environment)
+
+
+async def has_topic_defaults(plan: Plan, environment: Mapping[str, str]) -> bool:
+    """Return whether no coordinator still runs with other defaults. One that is down will start with ours."""
+    wanted = {name: COORDINATOR_SETTINGS[name].canonical(text) for name, text in plan.topic_defaults.items()}
+    if not wanted:
+        return True
+    try:
+        async with connect(environment) as admin:
+            answers = await admin.describe_settings_of_coordinators()
+    except StreamkeepError as error:
+        print(f"The coordinators did not answer: {error}")
+        return False
+    running = answers.succeeded.values()
+    return bool(running) and all(each[name].value == wanted[name] for each in running for name in wanted)
+
+
+def _declared(plan: Plan) -> Iterator[list[str]]:
+    """Yield the commands for ACLs, quotas and the bucket. Denials precede the rules that they limit."""
+    for acl in sorted(plan.acls, key=lambda each: not each.get("deny")):
         yield ["acl", "add", acl["principal"], *_acl_options(acl), TIMEOUT]
     for quota in plan.quotas:
         options = {name.replace("clientId", "client-id"): value for name, value in quota.items()}
@@ -117,8 +144,6 @@ def _declared(plan: Plan, topics_path: str) -> Iterator[list[str]]:
         yield ["quota", "set", *principal, *(f"--{name}={value}" for name, value in options.items()), TIMEOUT]
     if plan.tier_url:
         yield ["tier", "enable", plan.tier_url, ROLLOUT_TIMEOUT]
-    if plan.topics:
-        yield ["topic", "apply", topics_path, TIMEOUT]
 
 
 def _acl_options(acl: Mapping[str, Any]) -> Iterator[str]:
@@ -152,7 +177,7 @@ def _topics_file(plan: Plan) -> str:
     return "\n".join(lines)
 
 
-async def _streamctl(arguments: list[str], environment: Mapping[str, str]) -> bool:
+async def streamctl(arguments: list[str], environment: Mapping[str, str]) -> bool:
     print("streamctl", *arguments, flush=True)
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "streamctl", *arguments, stdin=asyncio.subprocess.DEVNULL, env=environment
