@@ -45,6 +45,8 @@ class Judge:
         self.expects_damage = False
         self.may_start_over = False
         """Whether the operator has asked for something that uploads partitions again."""
+        self.lost = set()
+        """The keys that were taken out of the bucket on purpose."""
         self.foreign = ()
         """The prefixes of the keys that the cluster has no right to change."""
         self.is_held = False
@@ -96,6 +98,8 @@ class Judge:
             return {}
         folder = folder_of(image, topic, pointer)
         key = f"{folder}/{pointer.manifest}"
+        if key in self.lost and pointer.start_offset == pointer.end_offset:
+            return {}  # A repair has given up everything. The name remains until the next manifest.
         try:
             stored, parts = self.load(key)
             needed = {f"{folder}/{each.name}" for each in (*parts, *stored.objects)}

@@ -242,6 +242,7 @@ class TiersWorld:
         """Take an object or a manifest out of the bucket."""
         self.judge.expects_damage = self.judge.may_start_over = True
         self.judge.forget_pointers()
+        self.judge.lost.add(key)
         del self.bucket.objects[key]
 
     async def repair(self, lost, **options):
