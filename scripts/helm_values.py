@@ -68,12 +68,14 @@ AMOUNTS: Schema = {
     "propertyNames": {"pattern": "^(cpu|memory|ephemeral-storage|hugepages-.+|.+/.+)$"},
     "additionalProperties": QUANTITY,
 }
+SELECTOR = record(matchLabels=STRINGS, matchExpressions=array(OBJECT))
 LINK_SOURCE = ("bootstrap", "ca_file", "certificate_file", "key_file", "server_name", "user")
 DEFINITIONS: dict[str, Schema] = {
     "strings": STRINGS,
     # They are joined with commas.
     "scalars": {
         "type": "object",
+        "propertyNames": {"pattern": "^[^,=]+$"},
         "additionalProperties": {"type": ["string", "number", "boolean"], "pattern": "^[^,]*$"},
     },
     "names": NAMES,
@@ -82,7 +84,7 @@ DEFINITIONS: dict[str, Schema] = {
     "principals": array(PRINCIPAL),
     "quantity": QUANTITY,
     "resources": record(requests=AMOUNTS, limits=AMOUNTS),
-    "peers": array(record(namespaceSelector=OBJECT, podSelector=OBJECT, ipBlock=OBJECT)),
+    "peers": array(record(namespaceSelector=SELECTOR, podSelector=SELECTOR, ipBlock=OBJECT)),
     "pod": record(
         labels=STRINGS,
         annotations=STRINGS,

@@ -7,7 +7,7 @@ fullnameOverride: ""
 # The DNS domain of the Kubernetes cluster, for the names in certificates.
 # @schema host
 clusterDomain: cluster.local
-# Labels for all objects.
+# Labels for all objects, except volume claims and what the jobs create. The chart's own labels cannot be replaced.
 # @schema strings
 commonLabels: {}
 
@@ -31,6 +31,7 @@ image:
 # `serviceAccountName` and `securityContext`, as well as further `env`, `volumes` and `volumeMounts`. Each workload's
 # `pod` takes the same options. Its maps are merged with these, and its lists replace them. Anti-affinity terms
 # are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts.
+# `env` follows Kubernetes' rules for `$(NAME)`, and takes no server settings other than listeners.
 # @schema pod
 pods: {}
 # Leave the pods' `fsGroup` to the platform, as OpenShift demands.
@@ -323,7 +324,8 @@ monitoring:
   interval: 15s
   # The address of your copy of deploy/RUNBOOK.md, for the alerts' annotation `runbook_url`.
   runbookUrl: ""
-  # Changes to alerts, by name: `enabled: false`, or another `expr`, `for` or `labels`.
+  # Changes to alerts, by name: `enabled: false`, or another `expr`, `for` or `labels`. An `expr` is used as written,
+  # so give its metrics the matcher `job="NAMESPACE/NAME"`.
   # @schema alerts
   alerts: {}
   dashboard:

@@ -10,7 +10,7 @@ from streamkeep.testing import Cluster as SecuredCluster
 from streamkeep_chart.connection import connect
 from streamkeep_chart.guards import check_removals
 from streamkeep_chart.plan import JobError
-from streamkeep_chart.provision import has_topic_defaults, provision
+from streamkeep_chart.provision import has_topic_defaults, provision, quorum_faults
 from streamkeep_chart.verify import verify
 from tests.support.processes.cluster import Cluster
 from tests.unit.deploy.chart import SWITCHES, MemoryNamespace, plan_of, release
@@ -27,10 +27,19 @@ def environment():
         yield {**os.environ, **login, "STREAMKEEP_BOOTSTRAP": cluster.bootstrap}
 
 
-async def test_declared_things_are_created_and_stay_when_the_values_drop_them(environment, tmp_path):
+@pytest.fixture
+async def running(environment):
+    """The values of the cluster that runs."""
+    async with connect(environment) as admin:
+        settings = await admin.describe_coordinator_settings(1)
+    defaults = {name: settings[name].value for name in settings if name.startswith("default_")}
+    return {**ONE_OF_EACH, "coordinators": {"count": 1, "settings": defaults}}
+
+
+async def test_declared_things_are_created_and_stay_when_the_values_drop_them(environment, running, tmp_path):
     (tmp_path / "0").write_text("secret")
     values = {
-        **ONE_OF_EACH,
+        **running,
         "mirror": {**SWITCHES["mirror"]["mirror"], "operator": True},
         "tier": {"enabled": True, "url": (tmp_path / "bucket").as_uri()},
         "topics": [{"name": "a.b", "partitions": 2, "settings": {"retention_ms": 2**33, "tier": True}}],
@@ -56,10 +65,12 @@ async def test_declared_things_are_created_and_stay_when_the_values_drop_them(en
         assert (quota.client_id, quota.produce_bytes_per_s, quota.fetch_bytes_per_s) == ("c", 2**30, 2**20)
 
 
-async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothing_else(environment, tmp_path):
+async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothing_else(
+    environment, running, tmp_path
+):
     async def apply(password, topics=(), **options):
         (tmp_path / "0").write_text(password)
-        values = {**ONE_OF_EACH, "users": [{"name": "ana", **options}], "topics": list(topics)}
+        values = {**running, "users": [{"name": "ana", **options}], "topics": list(topics)}
         await provision(plan_of(values), environment, tmp_path)
 
     async def principal(password):
@@ -84,13 +95,36 @@ async def test_a_healthy_cluster_fails_the_test_if_it_lacks_what_the_values_list
         await verify(plan_of(values), environment, attempts=1)
 
 
-async def test_topics_wait_for_the_coordinators_new_defaults(environment):
+async def test_topics_wait_for_the_coordinators_new_defaults(environment, running):
+    assert await has_topic_defaults(plan_of(running), environment)
+    changed = running["coordinators"]["settings"] | {"default_partitions": 77}
+    assert not await has_topic_defaults(plan_of({"coordinators": {"settings": changed}}), environment)
+
+
+async def test_topics_wait_for_a_default_that_the_values_no_longer_set(tmp_path, monkeypatch):
+    monkeypatch.setenv("STREAMKEEP_COORDINATOR_DEFAULT_TIER", "on")
+    async with Cluster(tmp_path, brokers=0) as cluster:
+        assert not await has_topic_defaults(plan_of({}), {"STREAMKEEP_BOOTSTRAP": cluster.bootstrap})
+
+
+async def test_nothing_is_allowed_if_a_denial_fails_or_a_user_has_a_components_name(environment, tmp_path):
+    allow = {"principal": "User:bo", "operations": ["read"], "topics": ["*"]}
     async with connect(environment) as admin:
-        running = int((await admin.describe_coordinator_settings(1))["default_partitions"].value)
-    for partitions in (running, running + 1):
-        settings = {"default_partitions": partitions, "default_tier": False}
-        plan = plan_of({"coordinators": {"settings": settings}})
-        assert await has_topic_defaults(plan, environment) == (partitions == running)
+        await admin.create_user("registry", "secret")
+        for values in (
+            {"acls": [allow, {**allow, "deny": True, "host": "10.0.0.*"}]},
+            {"acls": [allow], "registry": {"enabled": True}},
+        ):
+            with pytest.raises(JobError, match="no ACL that allows"):
+                await provision(plan_of(ONE_OF_EACH | values), environment, tmp_path)
+        assert not {"User:bo", "User:registry"} & {each.principal for each in await admin.list_acls()}
+
+
+async def test_a_coordinator_that_does_not_vote_or_a_broker_without_a_rack_is_reported(environment):
+    assert "coordinator 2 is not a voter" in (await quorum_faults(plan_of({}), environment))[0]
+    plan = plan_of({**ONE_OF_EACH, "brokers": {"count": 1, "racks": {"enabled": True}}})
+    with pytest.raises(JobError, match="a rack for broker 1"):
+        await verify(plan, environment, attempts=1)
 
 
 async def test_a_broker_is_removed_only_when_the_cluster_says_that_it_is_empty(tmp_path):

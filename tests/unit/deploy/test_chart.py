@@ -222,6 +222,27 @@ def test_options_of_the_bucket_keep_their_values():
     assert {"name": "STREAMKEEP_BROKER_TIER_OPTIONS", "value": "a=8388608,b=true,c=d"} in container["env"]
 
 
+def test_kubernetes_expands_nothing_in_a_users_text():
+    text = "a$$b$(POD_NAME)"
+    values = {
+        "brokers": {"settings": {"audit_log": text}},
+        "security": {"superUsers": [f"User:{text}"]},
+        "tier": {"enabled": True, "url": "s3://a/b", "options": {"region": text}},
+        "backup": {"enabled": True, "args": [text]},
+        "connect": {"enabled": True, "args": [text]},
+        "console": {"enabled": True, "url": f"https://a/{text}"},
+    }
+    pods = json.dumps([pod_of(each) for each in release(values)])
+    assert text not in pods and pods.count(text.replace("$", "$$")) == 8
+
+
+def test_a_users_alert_expression_is_used_as_written():
+    expr = 'up{job="node", pod=~"back-up|a{2,}"}'
+    values = {"monitoring": {"enabled": True, "alerts": {"StreamkeepDiskFull": {"expr": expr}}}}
+    (rules,) = of_kind(release(values), "PrometheusRule")
+    assert expr in [rule["expr"] for group in rules["spec"]["groups"] for rule in group["rules"]]
+
+
 def test_argo_cd_provisions_at_every_sync_although_a_new_password_changes_no_manifest():
     (job,) = [each for each in of_kind(release({}), "Job") if "provision" in each["metadata"]["name"]]
     assert job["metadata"]["annotations"] == {"argocd.argoproj.io/sync-options": "Force=true,Replace=true"}
@@ -280,6 +301,18 @@ def test_the_chart_can_be_a_dependency_twice(tmp_path):
         ({"backup": {"enabled": True}}, "tier.enabled"),
         ({"mirror": {"enabled": True}}, "mirror.link"),
         ({"monitoring": {"enabled": True, "alerts": {"StreamkeepNope": {"for": "1m"}}}}, "StreamkeepNope"),
+        ({"commonLabels": {"app.kubernetes.io/part-of": "shop"}}, "part-of"),
+        ({"pods": {"labels": {"app.kubernetes.io/name": "shop"}}}, "app.kubernetes.io/name"),
+        ({"pods": {"volumes": [{"name": "data", "emptyDir": {}}]}}, "data in its volumes"),
+        ({"pods": {"env": [{"name": "STREAMKEEP_BOOTSTRAP", "value": "a:1"}]}}, "in its env"),
+        ({"pods": {"env": [{"name": "STREAMKEEP_BROKER_DATA_DIRS", "value": "/a"}]}}, "brokers.settings"),
+        ({"monitoring": {"enabled": True, "alerts": {"StreamkeepDiskFull": {"expr": "up"}}}}, "job="),
+        ({"quotas": [{"clientId": "a", "fetch": 1}, {"clientId": "a", "fetch": 2}]}, "twice"),
+        ({"security": {"enabled": False}, "certificates": {"source": "certManager"}}, "security.enabled"),
+        ({"certificates": {"source": "existing", "extraNames": ["a"]}}, "extraNames"),
+        ({"networkPolicy": {"clients": [{"namespaceSelector": {"team": "a"}}]}}, "team"),
+        ({"tier": {"options": {"a=b,c": "d"}}}, "a=b,c"),
+        ({"enabled": False}, "condition"),
         ({"fullnameOverride": "1shop"}, "fullnameOverride"),
         ({"users": [{"name": "admin"}]}, "User:admin"),
         (SWITCHES["backup"] | {"users": [{"name": "backup"}]}, "User:backup"),

@@ -12,7 +12,7 @@ from streamkeep_chart import certificates, guards
 from streamkeep_chart.kubernetes import secret_data, secret_files
 from streamkeep_chart.plan import JobError
 from streamkeep_chart.secrets import create_passwords, issue_certificates
-from tests.unit.deploy.chart import NAME, SWITCHES, MemoryNamespace, named, plan_of, release
+from tests.unit.deploy.chart import NAME, SWITCHES, MemoryNamespace, named, plan_of, pod_of, release
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 VALUES = SWITCHES["declared"] | SWITCHES["node-ports"] | SWITCHES["registry"]
@@ -125,3 +125,49 @@ def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
 
 async def test_an_upgrade_that_removes_no_server_does_not_need_the_cluster():
     await guards.check_removals(plan_of({}), MemoryNamespace(release({})), environment={})
+
+
+def test_an_issuer_of_another_group_is_another_source():
+    def trust(**group):
+        return plan_of({"certificates": {"source": "certManager", "issuerRef": {"name": "a", **group}}}).trust
+
+    assert trust() == trust(group="cert-manager.io") != trust(group="example.com")
+
+
+def test_installing_again_cannot_leave_volumes_behind():
+    plan, namespace = plan_of({}), MemoryNamespace()
+
+    def claim(name, **more):
+        metadata = {"name": name, "labels": plan.labels, **more}
+        namespace.objects["persistentvolumeclaims", name] = {"metadata": metadata}
+
+    claim("data-events-broker-1")
+    with pytest.raises(JobError, match="fullnameOverride=events"):
+        guards.check_volumes(plan, namespace)
+    claim(f"data-{NAME}-broker-1")
+    claim(f"data2-{NAME}-broker-4")
+    claim(f"data2-{NAME}-broker-3", deletionTimestamp="2030-01-01T00:00:00Z")
+    guards.check_volumes(plan, namespace)
+    claim(f"data2-{NAME}-broker-1")
+    with pytest.raises(JobError, match=f"data2-{NAME}-broker-1"):
+        guards.check_volumes(plan, namespace)
+
+
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [
+        ({"brokers": {"settings": {"max_in_flight_bytes": 1}}}, "max_in_flight_bytes"),
+        ({"brokers": {"settings": {"stop_timeout_ms": "15s"}}}, "after 60 s"),
+        ({"topics": [{"name": "a", "settings": {"retention_ms": "soon"}}]}, "retention_ms"),
+    ],
+)
+def test_a_setting_that_cannot_take_effect_is_refused_before_a_server_restarts(values, reason):
+    guards.check_settings(plan_of(SWITCHES["service-accounts"]))
+    with pytest.raises(JobError, match=reason):
+        guards.check_settings(plan_of(values))
+
+
+def test_the_guard_knows_how_long_pods_may_take_to_stop():
+    for role, seconds in guards.GRACE_S.items():
+        pod = pod_of(named(release({}), "StatefulSet", f"{NAME}-{role}"))
+        assert pod["spec"]["terminationGracePeriodSeconds"] == seconds

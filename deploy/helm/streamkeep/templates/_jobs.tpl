@@ -45,10 +45,8 @@ acls:
 {{- with .replicationFactor }}{{ $_ := set $topic "replication_factor" . }}{{ end -}}
 {{- $_ := set $topics .name $topic -}}
 {{- end -}}
-{{- $defaults := dict -}}
-{{- range $setting, $text := include "streamkeep.texts" .Values.coordinators.settings | fromJson -}}
-{{- if hasPrefix "default_" $setting }}{{ $_ := set $defaults $setting $text }}{{ end -}}
-{{- end -}}
+{{- $settings := dict -}}
+{{- range list "coordinator" "broker" }}{{ $_ := set $settings . (include "streamkeep.settings" (list $ .) | fromJson) }}{{ end -}}
 {{- $outsideNames := list -}}
 {{- range (include "streamkeep.servers" . | fromJson).servers }}{{ if .outside }}{{ $outsideNames = append $outsideNames .host }}{{ end }}{{ end -}}
 {{- $components := .Values.security.enabled | ternary (include "streamkeep.componentAcls" . | fromYaml).acls nil -}}
@@ -58,6 +56,8 @@ acls:
   "labels" (include "streamkeep.releaseSelector" . | fromYaml)
   "coordinators" .Values.coordinators.count
   "brokers" .Values.brokers.count
+  "volumes" .Values.brokers.storage.volumes
+  "has_racks" .Values.brokers.racks.enabled
   "trust" (include "streamkeep.trust" .)
   "allow_new_ca" .Values.certificates.allowNewCa
   "certificates" (include "streamkeep.certificates" . | fromJson).certificates
@@ -67,7 +67,7 @@ acls:
   "acls" (concat ($components | default list) .Values.acls | default list)
   "quotas" .Values.quotas
   "tier_url" (.Values.tier.enabled | ternary .Values.tier.url "")
-  "topic_defaults" $defaults
+  "settings" $settings
   "topics" $topics) -}}
 {{- end -}}
 
@@ -81,7 +81,7 @@ data:
   {{- dict "plan.json" (include "streamkeep.plan" (first .)) | toYaml | nindent 2 }}
 {{- end -}}
 
-{{/* (root, job, further metadata): an account that may read the release's Services, and keep its secrets. */}}
+{{/* (root, job, further metadata): an account that may read the release's Services and claims, and keep its secrets. */}}
 {{- define "streamkeep.jobAccount" -}}
 {{- $root := first . -}}
 {{- $name := include "streamkeep.name" $root -}}
@@ -100,7 +100,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ $metadata }}
 rules:
-- {apiGroups: [""], resources: [services], verbs: [get, list]}
+- {apiGroups: [""], resources: [services, persistentvolumeclaims], verbs: [get, list]}
 {{- with $secrets }}
 - {apiGroups: [""], resources: [secrets], verbs: [get{{ if $isIssuer }}, update{{ end }}], resourceNames: {{ toJson . }}}
 {{- end }}

@@ -33,7 +33,9 @@ app.kubernetes.io/component: {{ last . }}
   "app.kubernetes.io/version" $root.Chart.AppVersion
   "app.kubernetes.io/managed-by" $root.Release.Service
   "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") -}}
-{{- $labels := merge (include "streamkeep.selector" (slice . 0 2) | fromYaml) $own $root.Values.commonLabels -}}
+{{- $own = merge (include "streamkeep.selector" (slice . 0 2) | fromYaml) $own -}}
+{{- range keys $root.Values.commonLabels }}{{ if hasKey $own . }}{{ fail (printf "commonLabels cannot replace the chart's label %s" .) }}{{ end }}{{ end -}}
+{{- $labels := merge $own $root.Values.commonLabels -}}
 {{- $name := list (include "streamkeep.name" $root) (index . 2) | compact | join "-" -}}
 {{- $metadata := dict "name" $name "namespace" $root.Release.Namespace "labels" $labels -}}
 {{- range $more := slice . 3 }}{{ range $key, $value := $more }}{{ if $value -}}
@@ -52,6 +54,11 @@ metadata:
 {{/* A value as the text of a setting. YAML reads `on` as true, and Helm would print large numbers with an exponent. */}}
 {{- define "streamkeep.text" -}}
 {{- if kindIs "string" . }}{{ . }}{{ else if kindIs "bool" . }}{{ ternary "on" "off" . }}{{ else }}{{ toJson . }}{{ end -}}
+{{- end -}}
+
+{{/* A user's text for `args` or `env`, where Kubernetes would expand `$(NAME)` and `$$`. */}}
+{{- define "streamkeep.literal" -}}
+{{- replace "$" "$$" . -}}
 {{- end -}}
 
 {{/* A map of settings with text values. */}}
@@ -141,7 +148,7 @@ and `names` also the other ways to write them. A certificate without names is on
 {{- define "streamkeep.trust" -}}
 {{- with .Values.certificates -}}
 {{- if not $.Values.security.enabled }}none
-{{- else }}{{ .source }}{{ with .issuerRef }} ({{ .kind | default "Issuer" }} {{ .name }}){{ end }}
+{{- else }}{{ .source }}{{ with .issuerRef }} ({{ .kind | default "Issuer" }} {{ .name }}{{ with without (list .group) nil "cert-manager.io" }} of {{ first . }}{{ end }}){{ end }}
 {{- end -}}
 {{- end -}}
 {{- end -}}

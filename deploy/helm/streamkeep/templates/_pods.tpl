@@ -37,6 +37,14 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 {{- $volumes = append $volumes (dict "name" "tmp" "emptyDir" (dict "sizeLimit" .)) -}}
 {{- end -}}
 
+{{- range $kind, $used := dict "env" $env "volumes" (concat $mounts $volumes | default list) -}}
+{{- range $given := get $options $kind | default list }}{{ range $used }}{{ if eq .name ($given.name | default "") -}}
+{{- fail (printf "the pod of the %s already has %s in its %s" $component .name $kind) -}}
+{{- end }}{{ end }}{{ end -}}
+{{- end -}}
+{{- range $options.env }}{{ if and (regexMatch "^STREAMKEEP_(BROKER|COORDINATOR)_" .name) (not (contains "_LISTENERS_" .name)) -}}
+{{- fail (printf "env cannot set %s: use brokers.settings or coordinators.settings" .name) -}}
+{{- end }}{{ end -}}
 {{- $_ := set $container "env" (concat $env ($options.env | default list) | default list) -}}
 {{- $_ := set $container "volumeMounts" (concat $mounts ($options.volumeMounts | default list) | default list) -}}
 {{- $_ := set $spec "volumes" (concat $volumes ($options.volumes | default list) | default list) -}}
@@ -64,7 +72,9 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 
 {{- $annotations := $options.annotations | default dict -}}
 {{- with $own.metrics }}{{ $_ := merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" (toString .)) }}{{ end -}}
-{{- $labels := merge (include "streamkeep.selector" (list $root $component) | fromYaml) (dict "app.kubernetes.io/part-of" "streamkeep") ($options.labels | default dict) $root.Values.commonLabels -}}
+{{- $labels := merge (include "streamkeep.selector" (list $root $component) | fromYaml) (dict "app.kubernetes.io/part-of" "streamkeep") -}}
+{{- range keys ($options.labels | default dict) }}{{ if hasKey $labels . }}{{ fail (printf "a pod's labels cannot replace the chart's label %s" .) }}{{ end }}{{ end -}}
+{{- $labels = merge $labels ($options.labels | default dict) $root.Values.commonLabels -}}
 {{- dict "metadata" (dict "labels" $labels "annotations" $annotations) "spec" $spec | toYaml -}}
 {{- end -}}
 
@@ -109,7 +119,7 @@ spec:
 {{- define "streamkeep.tierOptions" -}}
 {{- $pairs := list -}}
 {{- range $name, $value := .Values.tier.options }}{{ $pairs = append $pairs (printf "%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value))) }}{{ end -}}
-{{- join "," $pairs -}}
+{{- join "," $pairs | include "streamkeep.literal" -}}
 {{- end -}}
 
 {{- define "streamkeep.tierCredentials" -}}

@@ -1,6 +1,6 @@
 {{/* What coordinators and brokers have in common. Each template takes (root, role). */}}
 
-{{/* The settings as variables: the chart's defaults, and over them the user's. */}}
+{{/* The settings as JSON: the chart's defaults, and over them the user's. */}}
 {{- define "streamkeep.settings" -}}
 {{- $values := (first .).Values -}}
 {{- $role := last . -}}
@@ -28,8 +28,12 @@
 {{- end }}{{ end -}}
 {{- end -}}
 {{- $given := include "streamkeep.texts" (get $values (print $role "s")).settings | fromJson -}}
-{{- range $name, $text := mergeOverwrite $settings $given }}
-- {name: {{ printf "STREAMKEEP_%s_%s" $role $name | upper }}, value: {{ quote $text }}}
+{{- mergeOverwrite $settings $given | toJson -}}
+{{- end -}}
+
+{{- define "streamkeep.settingVariables" -}}
+{{- range $name, $text := include "streamkeep.settings" . | fromJson }}
+- {name: {{ printf "STREAMKEEP_%s_%s" (last $) $name | upper }}, value: {{ include "streamkeep.literal" $text | quote }}}
 {{- end }}
 {{- end -}}
 

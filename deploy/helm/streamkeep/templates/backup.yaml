@@ -5,7 +5,7 @@ restartPolicy: Never
 serviceAccountName: {{ include "streamkeep.name" . }}-broker
 containers:
 - name: backup
-  args: {{ concat (list "backup" "create" "--wait" "1200") .Values.backup.args | toJson }}
+  args: {{ concat (list "backup" "create" "--wait" "1200") .Values.backup.args | toJson | include "streamkeep.literal" }}
   env:
   - {{ include "streamkeep.bootstrapVariable" . }}
   - {name: STREAMKEEP_TIER_CREDENTIALS, value: {{ include "streamkeep.tierCredentials" . }}}

@@ -61,7 +61,7 @@ containers:
   - {name: STREAMKEEP_BROKER_LISTENERS_KAFKAOUTSIDE_ADVERTISED_FILE, value: /addresses/$(POD_NAME).kafka-outside}
   {{- include "streamkeep.outsideCertificate" (list . "STREAMKEEP_BROKER_LISTENERS_KAFKAOUTSIDE") | nindent 2 }}
   {{- end }}
-  {{- include "streamkeep.settings" $this | nindent 2 }}
+  {{- include "streamkeep.settingVariables" $this | nindent 2 }}
   ports:
   - {name: grpc, containerPort: 7201}
   - {name: records, containerPort: 7202}

@@ -1,6 +1,10 @@
 {{- /* Refuses combinations of values that the schema cannot describe well. */ -}}
 {{- $values := .Values -}}
 
+{{- if and (hasKey $values "enabled") (not $values.enabled) -}}
+{{- fail "enabled: false takes effect only as the `condition` of a dependency in Chart.yaml" -}}
+{{- end -}}
+
 {{- with $values.outside }}{{ if .enabled -}}
 {{- if not .host }}{{ fail "outside.enabled needs outside.host, such as {role}-{id}.shop.example.com" }}{{ end -}}
 {{- if not (or .kafka .streamkeep) }}{{ fail "outside.enabled needs outside.kafka or outside.streamkeep" }}{{ end -}}
@@ -16,6 +20,7 @@
 {{- range $name, $isSet := dict
   "users" $values.users
   "acls" $values.acls
+  "certificates.source" (ne $values.certificates.source "chart")
   "console.enabled" $values.console.enabled
   "outside.tlsSecret" $values.outside.tlsSecret
   "security.oidc.issuer" $values.security.oidc.issuer -}}
@@ -30,6 +35,7 @@
 {{- end }}{{ end -}}
 {{- with $values.certificates -}}
 {{- if and .issuerRef (ne .source "certManager") }}{{ fail "certificates.issuerRef needs certificates.source certManager" }}{{ end -}}
+{{- if and .extraNames (eq .source "existing") }}{{ fail "certificates.extraNames cannot add names to existing certificates" }}{{ end -}}
 {{- if and .secrets (ne .source "existing") }}{{ fail "certificates.secrets needs certificates.source existing" }}{{ end -}}
 {{- end -}}
 
@@ -50,6 +56,12 @@
 {{- if has .name $names }}{{ fail (printf "%s lists %q twice" $kind .name) }}{{ end -}}
 {{- $names = append $names .name -}}
 {{- end -}}
+{{- end -}}
+{{- $limited := list -}}
+{{- range $values.quotas -}}
+{{- $client := pick . "principal" "clientId" | toJson -}}
+{{- if has $client $limited }}{{ fail (printf "quotas lists %s twice" $client) }}{{ end -}}
+{{- $limited = append $limited $client -}}
 {{- end -}}
 {{- range $values.topics -}}
 {{- if gt (int .replicationFactor) (int $values.brokers.count) -}}

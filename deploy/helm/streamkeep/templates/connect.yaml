@@ -6,7 +6,7 @@ metrics: 7309
 containers:
 - name: connect
   image: {{ .Values.connect.image | default (include "streamkeep.image" .) | quote }}
-  args: {{ concat (list "connect" "worker" "--metrics-listen" "0.0.0.0:7309") .Values.connect.args | toJson }}
+  args: {{ concat (list "connect" "worker" "--metrics-listen" "0.0.0.0:7309") .Values.connect.args | toJson | include "streamkeep.literal" }}
   env: [{{ include "streamkeep.bootstrapVariable" . }}]
   ports: [{name: metrics, containerPort: 7309}]
   # The worker's event loop answers these probes, so a blocked worker is restarted.

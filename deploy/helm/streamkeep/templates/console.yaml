@@ -3,7 +3,7 @@ certificate: console
 tmp: 1Gi
 containers:
 - name: console
-  args: [console, --login, --listen, "0.0.0.0:7100", --public-url, {{ quote .Values.console.url }}]
+  args: [console, --login, --listen, "0.0.0.0:7100", --public-url, {{ include "streamkeep.literal" .Values.console.url | quote }}]
   env: [{{ include "streamkeep.bootstrapVariable" . }}]
   ports: [{name: http, containerPort: 7100}]
   # An HTTP probe would be refused, because its Host header is the pod's address.

@@ -24,7 +24,7 @@ containers:
   - {name: STREAMKEEP_COORDINATOR_LISTENERS_OUTSIDE_ADVERTISED_FILE, value: /addresses/$(POD_NAME).grpc-outside}
   {{- include "streamkeep.outsideCertificate" (list . "STREAMKEEP_COORDINATOR_LISTENERS_OUTSIDE") | nindent 2 }}
   {{- end }}
-  {{- include "streamkeep.settings" $this | nindent 2 }}
+  {{- include "streamkeep.settingVariables" $this | nindent 2 }}
   ports:
   - {name: grpc, containerPort: 7101}
   - {name: metrics, containerPort: 7109}

@@ -19,11 +19,15 @@ spec:
 {{- range .rules }}
 {{- $known = append $known .alert }}
 {{- $change := get $.Values.monitoring.alerts .alert | default dict }}
-{{- $rule := mergeOverwrite . (dict "labels" (dict "namespace" $.Release.Namespace "release" $name)) (omit $change "enabled") }}
+{{- $rule := mergeOverwrite . (dict "labels" (dict "namespace" $.Release.Namespace "release" $name)) }}
 {{- /* Every metric gets the job as its first matcher. */}}
 {{- $expr := regexReplaceAll "job=~\"[^\"]*\"" $rule.expr "" }}
 {{- $expr = regexReplaceAll "\\b(streamkeep_\\w+|up)\\b(\\{([^}]*)\\})?" $expr (printf "${1}{job=%q,${3}}" $job) }}
 {{- $_ := set $rule "expr" (replace ",}" "}" $expr) }}
+{{- if and $change.expr (not (contains "job=" $change.expr)) }}
+{{- fail (printf "the expr of %s is used as written, so its metrics need a matcher such as job=%q" .alert $job) }}
+{{- end }}
+{{- $_ := mergeOverwrite $rule (omit $change "enabled") }}
 {{- with $.Values.monitoring.runbookUrl }}{{ $_ := set $rule.annotations "runbook_url" . }}{{ end }}
 {{- if dig "enabled" true $change }}{{ $rules = append $rules $rule }}{{ end }}
 {{- end }}

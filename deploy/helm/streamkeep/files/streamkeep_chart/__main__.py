@@ -29,7 +29,9 @@ def run(job: str, plan: Plan) -> None:
     if job == "renew":
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=False)
         return
+    guards.check_settings(plan)
     guards.check_prefix(plan, namespace)
+    guards.check_volumes(plan, namespace)
     guards.check_trust(plan, namespace)
     guards.check_host_names(plan, namespace)
     asyncio.run(guards.check_removals(plan, namespace, os.environ))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from streamkeep import Admin, StreamkeepError
@@ -9,8 +10,29 @@ from streamkeep_chart.certificates import missing_names
 from streamkeep_chart.connection import connect
 from streamkeep_chart.kubernetes import Namespace, secret_files
 from streamkeep_chart.plan import JobError, Plan
+from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPIC_SETTINGS
 
 TRUST = "streamkeep/trust"
+CLAIM = re.compile(r"data(?P<volume>\d*)-(?P<cluster>.+)-(broker|coordinator)-(?P<id>\d+)")
+GRACE_S = {"coordinator": 30, "broker": 60}
+"""The pods' terminationGracePeriodSeconds."""
+
+
+def check_settings(plan: Plan) -> None:
+    """The settings are valid, and let a server stop before Kubernetes kills it."""
+    try:
+        for table in (COORDINATOR_SETTINGS, BROKER_SETTINGS):
+            texts = table.defaults() | table.validate(plan.settings[table.scope])
+            waits = [name for name in ("stop_catch_up_ms", "stop_timeout_ms") if name in table]
+            if sum(table.parse(name, texts[name]) for name in waits) >= GRACE_S[table.scope] * 1000:
+                raise JobError(
+                    f"Kubernetes kills a {table.scope} after {GRACE_S[table.scope]} s, so "
+                    f"{' plus '.join(waits)} must be less than that"
+                )
+        for topic in plan.topics.values():
+            TOPIC_SETTINGS.validate(topic["settings"])
+    except StreamkeepError as error:
+        raise JobError(str(error)) from None
 
 
 def check_prefix(plan: Plan, namespace: Namespace) -> None:
@@ -21,6 +43,26 @@ def check_prefix(plan: Plan, namespace: Namespace) -> None:
             raise JobError(
                 f"these values would replace the cluster {name} with an empty one named {plan.name}. "
                 f"Set fullnameOverride={name}"
+            )
+
+
+def check_volumes(plan: Plan, namespace: Namespace) -> None:
+    """The servers keep their volumes. After `helm uninstall`, only the claims tell what the values were."""
+    found = [each["metadata"] for each in namespace.find("persistentvolumeclaims", plan.labels)]
+    kept = [each["name"] for each in found if "deletionTimestamp" not in each]
+    claims = [claim for name in kept if (claim := CLAIM.fullmatch(name))]
+    own = [each for each in claims if each["cluster"] == plan.name]
+    if claims and not own:
+        name = claims[0]["cluster"]
+        raise JobError(
+            f"these values would start an empty cluster named {plan.name} beside the volumes of {name}. "
+            f"Set fullnameOverride={name}, or delete those claims"
+        )
+    for each in own:
+        if int(each["volume"] or 1) > plan.volumes and int(each["id"]) <= plan.brokers:
+            raise JobError(
+                f"these values would take the volume {each[0]} from its broker. "
+                "Raise brokers.storage.volumes, or delete the claim if it has no replicas"
             )
 
 

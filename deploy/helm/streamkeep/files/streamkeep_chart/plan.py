@@ -33,8 +33,8 @@ class User:
 class Plan:
     """`labels` select the release's objects, and `trust` says where its CA comes from.
 
-    `acls` and `quotas` have the form of the values. `topic_defaults` are the coordinators' settings
-    that decide what a new topic gets.
+    `acls` and `quotas` have the form of the values. `settings` are those of the servers, by role.
+    `volumes` is the number for each broker.
     """
 
     name: str
@@ -42,6 +42,8 @@ class Plan:
     labels: dict[str, str]
     coordinators: int
     brokers: int
+    volumes: int
+    has_racks: bool
     trust: str
     allow_new_ca: bool
     certificates: list[Certificate]
@@ -51,7 +53,7 @@ class Plan:
     acls: list[dict[str, Any]]
     quotas: list[dict[str, Any]]
     tier_url: str
-    topic_defaults: dict[str, str]
+    settings: dict[str, dict[str, str]]
     topics: dict[str, dict[str, Any]]
 
     @classmethod
@@ -60,6 +62,11 @@ class Plan:
         fields["certificates"] = [Certificate(**each) for each in fields["certificates"]]
         fields["users"] = [User(**each) for each in fields["users"]]
         return cls(**fields)
+
+    @property
+    def components(self) -> set[str]:
+        """The enabled components that log in with a certificate of their name."""
+        return {each.role for each in self.certificates} - {"coordinator", "broker", "admin"}
 
     @property
     def streamctl(self) -> str:

@@ -1,6 +1,7 @@
 """Makes the cluster match the values: its servers, users, ACLs, quotas, bucket and topics.
 
-Every step can be repeated, and none deletes a topic, user, ACL or quota. A failure stops no other step.
+Every step can be repeated, and none deletes a topic, user, ACL or quota. A failure stops no other step,
+except where that would grant more access than the values do.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import asyncio
 import json
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -45,17 +46,53 @@ async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path)
             await _apply_user(user, Password(user.name, file=passwords / str(index)), environment)
         except (JobError, StreamkeepError, ValueError) as error:
             failures.append(f"user {user.name}: {error}")
-    failures += [
-        f"streamctl {' '.join(command)} failed; its error is above"
-        for command in (*_declared(plan), *_membership(plan, cluster))
-        if not await streamctl(command, environment)
-    ]
+    failures += await _apply_acls(plan, environment)
+    failures += await _run_all((*_declared(plan), *_membership(plan, cluster)), environment)
     # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
     if plan.topics and not await _apply_topics(plan, environment):
         failures.append("streamctl topic apply failed; its error is above")
+    failures += await quorum_faults(plan, environment)
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
+
+
+async def _run_all(commands: Iterable[list[str]], environment: Mapping[str, str]) -> list[str]:
+    return [
+        f"streamctl {' '.join(command)} failed; its error is above"
+        for command in commands
+        if not await streamctl(command, environment)
+    ]
+
+
+async def _apply_acls(plan: Plan, environment: Mapping[str, str]) -> list[str]:
+    """Return the failures. Nothing is allowed before all denials are in place."""
+    failures = await _run_all((_acl_command(each) for each in plan.acls if each.get("deny")), environment)
+    if plan.components:
+        async with connect(environment) as admin:
+            namesakes = plan.components.intersection(await admin.list_users())
+        failures += [
+            f"the user {name} would get the rights of the component. Run: {plan.streamctl} user delete {name}"
+            for name in sorted(namesakes)
+        ]
+    if failures:
+        return [*failures, "so no ACL that allows access was added"]
+    return await _run_all((_acl_command(each) for each in plan.acls if not each.get("deny")), environment)
+
+
+async def quorum_faults(plan: Plan, environment: Mapping[str, str]) -> list[str]:
+    """Return how the quorum differs from the values. An earlier attempt may have left a learner."""
+    async with connect(environment) as admin:
+        members = (await admin.describe_quorum()).members
+    voters = {each.coordinator_id for each in members if each.voter}
+    wanted = set(range(1, plan.coordinators + 1))
+    return [
+        *(f"coordinator {number} is not a voter yet: see its pod" for number in sorted(wanted - voters)),
+        *(
+            f"coordinator {number} is a voter but has no pod: raise coordinators.count"
+            for number in sorted(voters - wanted)
+        ),
+    ]
 
 
 async def _wait_for_brokers(plan: Plan, environment: Mapping[str, str]) -> DescribeClusterResponse:
@@ -121,9 +158,10 @@ async def _apply_topics(plan: Plan, environment: Mapping[str, str]) -> bool:
 
 async def has_topic_defaults(plan: Plan, environment: Mapping[str, str]) -> bool:
     """Return whether no coordinator still runs with other defaults. One that is down will start with ours."""
-    wanted = {name: COORDINATOR_SETTINGS[name].canonical(text) for name, text in plan.topic_defaults.items()}
-    if not wanted:
-        return True
+    texts = COORDINATOR_SETTINGS.defaults() | plan.settings["coordinator"]
+    wanted = COORDINATOR_SETTINGS.validate(
+        {name: texts[name] for name in texts if name.startswith("default_")}
+    )
     try:
         async with connect(environment) as admin:
             answers = await admin.describe_settings_of_coordinators()
@@ -131,19 +169,23 @@ async def has_topic_defaults(plan: Plan, environment: Mapping[str, str]) -> bool
         print(f"The coordinators did not answer: {error}")
         return False
     running = answers.succeeded.values()
-    return bool(running) and all(each[name].value == wanted[name] for each in running for name in wanted)
+    return bool(running) and all(
+        name in each and each[name].value == wanted[name] for each in running for name in wanted
+    )
 
 
 def _declared(plan: Plan) -> Iterator[list[str]]:
-    """Yield the commands for ACLs, quotas and the bucket. Denials precede the rules that they limit."""
-    for acl in sorted(plan.acls, key=lambda each: not each.get("deny")):
-        yield ["acl", "add", acl["principal"], *_acl_options(acl), TIMEOUT]
+    """Yield the commands for quotas and the bucket."""
     for quota in plan.quotas:
         options = {name.replace("clientId", "client-id"): value for name, value in quota.items()}
         principal = [options.pop("principal")] if "principal" in options else []
         yield ["quota", "set", *principal, *(f"--{name}={value}" for name, value in options.items()), TIMEOUT]
     if plan.tier_url:
         yield ["tier", "enable", plan.tier_url, ROLLOUT_TIMEOUT]
+
+
+def _acl_command(acl: Mapping[str, Any]) -> list[str]:
+    return ["acl", "add", acl["principal"], *_acl_options(acl), TIMEOUT]
 
 
 def _acl_options(acl: Mapping[str, Any]) -> Iterator[str]:

@@ -37,6 +37,7 @@ async def _missing(plan: Plan, environment: Mapping[str, str]) -> list[str]:
     return [
         *(f"coordinator {each}" for each in range(1, plan.coordinators + 1) if each not in coordinators),
         *(f"broker {each}" for each in range(1, plan.brokers + 1) if each not in brokers),
+        *(f"a rack for broker {it.broker_id}" for it in cluster.brokers if plan.has_racks and not it.rack),
         *(f"topic {name}" for name in plan.topics if name not in topics),
         *(f"user {each.name}" for each in plan.users if each.name not in users),
     ]
