@@ -1,19 +1,21 @@
 """The Helm chart's jobs, from rendered values, against real servers."""
 
+import asyncio
 import os
+from dataclasses import replace
 
 import pytest
 
-from streamkeep import Password
+from streamkeep import Password, Producer
 from streamkeep.security import VARIABLES, ClientSecurity
 from streamkeep.testing import Cluster as SecuredCluster
 from streamkeep_chart.connection import connect
 from streamkeep_chart.guards import check_removals
 from streamkeep_chart.plan import JobError
-from streamkeep_chart.provision import has_topic_defaults, provision, quorum_faults
+from streamkeep_chart.provision import has_topic_defaults, provision, quorum_faults, wait_for_replicas
 from streamkeep_chart.verify import verify
 from tests.support.processes.cluster import Cluster
-from tests.unit.deploy.chart import SWITCHES, MemoryNamespace, plan_of, release
+from tests.unit.deploy.chart import NAME, SWITCHES, MemoryNamespace, plan_of, release
 
 pytestmark = pytest.mark.process
 
@@ -37,7 +39,7 @@ async def running(environment):
 
 
 async def test_declared_things_are_created_and_stay_when_the_values_drop_them(environment, running, tmp_path):
-    (tmp_path / "0").write_text("secret")
+    (tmp_path / f"{NAME}-user-till").write_text("secret")
     values = {
         **running,
         "mirror": {**SWITCHES["mirror"]["mirror"], "operator": True},
@@ -69,7 +71,7 @@ async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothin
     environment, running, tmp_path
 ):
     async def apply(password, topics=(), **options):
-        (tmp_path / "0").write_text(password)
+        (tmp_path / f"{NAME}-user-ana").write_text(password)
         values = {**running, "users": [{"name": "ana", **options}], "topics": list(topics)}
         await provision(plan_of(values), environment, tmp_path)
 
@@ -125,6 +127,39 @@ async def test_a_coordinator_that_does_not_vote_or_a_broker_without_a_rack_is_re
     plan = plan_of({**ONE_OF_EACH, "brokers": {"count": 1, "racks": {"enabled": True}}})
     with pytest.raises(JobError, match="a rack for broker 1"):
         await verify(plan, environment, attempts=1)
+
+
+async def test_a_voter_without_a_pod_is_reported(environment):
+    (fault,) = await quorum_faults(replace(plan_of({}), coordinators=0), environment)
+    assert "coordinator 1 is a voter but has no pod" in fault
+
+
+async def test_components_wait_for_as_many_brokers_as_their_topics_get_replicas(environment, capsys):
+    plan = replace(plan_of({}), brokers=5)
+    await wait_for_replicas(
+        replace(plan, settings={"coordinator": {"default_replication_factor": "1"}}), environment
+    )
+    waiting = asyncio.create_task(wait_for_replicas(plan, environment))
+    while "the brokers [2, 3]" not in capsys.readouterr().out:
+        assert not waiting.done()
+        await asyncio.sleep(0.05)
+    waiting.cancel()
+
+
+async def test_the_brokers_keep_a_bucket_that_has_records(tmp_path):
+    plan, installed = plan_of({}), MemoryNamespace(release(SWITCHES["tier"]))
+    (tmp_path / "bucket").mkdir()
+    async with Cluster(tmp_path, brokers=1) as cluster:
+        environment = {"STREAMKEEP_BOOTSTRAP": cluster.bootstrap}
+        async with connect(environment) as admin, Producer(cluster.bootstrap) as producer:
+            await admin.enable_tier((tmp_path / "bucket").as_uri())
+            await admin.create_topic("kept", partitions=1, settings={"tier": "on", "tier_upload_ms": "1s"})
+            await check_removals(plan, installed, environment)
+            await (await producer.send("kept", b"a"))
+            with pytest.raises(JobError, match="records of kept"):
+                while True:
+                    await check_removals(plan, installed, environment)
+                    await asyncio.sleep(0.1)
 
 
 async def test_a_broker_is_removed_only_when_the_cluster_says_that_it_is_empty(tmp_path):

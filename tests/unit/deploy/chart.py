@@ -111,12 +111,20 @@ def pod_of(resource):
 
 
 class MemoryNamespace:
-    """Stands in for the API server. It starts with a release's Services."""
+    """Stands in for the API server. It starts with what `helm uninstall` leaves of a release's objects."""
 
     def __init__(self, installed=()):
         self.objects = {
-            ("services", each["metadata"]["name"]): each for each in of_kind(installed, "Service")
+            ("configmaps", each["metadata"]["name"]): each
+            for each in of_kind(installed, "ConfigMap")
+            if each["metadata"].get("annotations", {}).get("helm.sh/resource-policy") == "keep"
         }
+        for each in of_kind(installed, "StatefulSet"):
+            claim = {
+                "name": f"data-{each['metadata']['name']}-1",
+                "labels": each["spec"]["selector"]["matchLabels"],
+            }
+            self.objects["persistentvolumeclaims", claim["name"]] = {"metadata": claim}
         self.calls = set()
 
     def get(self, kind, name):

@@ -1,5 +1,6 @@
 """What can be known of the Helm chart without a cluster."""
 
+import asyncio
 import json
 import re
 import shutil
@@ -9,6 +10,8 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from streamkeep_chart.plan import JobError
+from streamkeep_chart.provision import until_replaced
 from streamkeep_common.settings import (
     BROKER_SETTINGS,
     COORDINATOR_SETTINGS,
@@ -246,6 +249,38 @@ def test_a_users_alert_expression_is_used_as_written():
 def test_argo_cd_provisions_at_every_sync_although_a_new_password_changes_no_manifest():
     (job,) = [each for each in of_kind(release({}), "Job") if "provision" in each["metadata"]["name"]]
     assert job["metadata"]["annotations"] == {"argocd.argoproj.io/sync-options": "Force=true,Replace=true"}
+
+
+def test_components_without_security_wait_for_the_brokers():
+    values = SWITCHES["dev"] | SWITCHES["connect"] | SWITCHES["mirror"] | {"brokers": {"count": 2}}
+    pods = [pod_of(each)["spec"] for each in of_kind(release(values), "Deployment")]
+    assert [spec["initContainers"][0]["command"][-1] for spec in pods] == ["wait"] * 3
+    assert all(
+        {"name": "program", "configMap": {"name": f"{NAME}-provision"}} in it["volumes"] for it in pods
+    )
+
+
+async def test_the_job_of_a_failed_upgrade_gives_up_when_the_values_change():
+    with pytest.raises(JobError, match="replaced"):
+        await until_replaced(asyncio.Event().wait(), lambda: True)
+
+
+def test_a_job_that_is_retried_with_later_values_cannot_mix_up_passwords():
+    users = [{"name": "a"}, {"name": "b", "passwordSecret": "ours"}, {"name": "c", "passwordSecret": "ours"}]
+    (job,) = [it for it in of_kind(release({"users": users}), "Job") if "provision" in it["metadata"]["name"]]
+    (sources,) = [it["projected"]["sources"] for it in pod_of(job)["spec"]["volumes"] if "projected" in it]
+    files = [(each["secret"]["name"], each["secret"]["items"][0]["path"]) for each in sources]
+    assert files == [(name, name) for name in (f"{NAME}-user-a", "ours")]
+
+
+def test_the_first_step_of_securing_a_running_cluster_gives_valid_settings(tmp_path):
+    held_back = {"broker_principals": "", "coordinator_principals": "", "authorizer": "off"}
+    step = {"settings": {"tls_mode": "allow", "authentication": "certificate,anonymous", **held_back}}
+    for role in SERVERS:
+        settings = settings_of(release({"brokers": step, "coordinators": step}), role, 1, tmp_path)
+        assert (
+            settings.all_listeners and not plan_of({"brokers": step}).settings["broker"]["broker_principals"]
+        )
 
 
 def test_a_password_for_the_admin_takes_an_explicit_super_user():

@@ -80,6 +80,7 @@ def test_the_ca_of_the_certificates_in_use_is_replaced_only_on_request(namespace
 @pytest.mark.parametrize("job", ["prepare", "renew"])
 def test_the_role_of_a_job_allows_what_it_does(namespace, job):
     prepare(namespace, days=300)
+    guards.check_trust(plan_of(VALUES), namespace)
     rules = named(release(VALUES), "Role", f"{NAME}-{job}")["rules"]
     for verb, kind, name in namespace.calls:
         assert any(
@@ -90,7 +91,7 @@ def test_the_role_of_a_job_allows_what_it_does(namespace, job):
 
 @pytest.mark.parametrize("before", ["default", "dev", "cert-manager", "own-issuer", "existing"])
 @pytest.mark.parametrize("after", ["default", "dev", "cert-manager", "own-issuer", "existing"])
-def test_an_upgrade_cannot_change_the_source_of_certificates_by_accident(before, after):
+def test_no_upgrade_or_reinstallation_changes_the_source_of_certificates_by_accident(before, after):
     installed = MemoryNamespace(release(SWITCHES[before]))
     if before == after:
         guards.check_trust(plan_of(SWITCHES[after]), installed)
@@ -101,9 +102,9 @@ def test_an_upgrade_cannot_change_the_source_of_certificates_by_accident(before,
 
 def test_an_upgrade_cannot_replace_the_cluster_with_one_of_another_name():
     named_by_user = {"fullnameOverride": "events"}
-    guards.check_prefix(plan_of({}), MemoryNamespace(release({}) + release(named_by_user, "depot")))
+    guards.check_volumes(plan_of({}), MemoryNamespace(release({}) + release(named_by_user, "depot")))
     with pytest.raises(JobError, match="fullnameOverride=events"):
-        guards.check_prefix(plan_of({}), MemoryNamespace(release(named_by_user)))
+        guards.check_volumes(plan_of({}), MemoryNamespace(release(named_by_user)))
 
 
 def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
@@ -125,6 +126,14 @@ def test_a_broker_is_not_added_that_an_existing_certificate_does_not_name():
 
 async def test_an_upgrade_that_removes_no_server_does_not_need_the_cluster():
     await guards.check_removals(plan_of({}), MemoryNamespace(release({})), environment={})
+
+
+async def test_earlier_values_do_not_bind_once_the_volumes_are_deleted():
+    left, plan = MemoryNamespace(release(SWITCHES["tier"])), plan_of(SWITCHES["dev"])
+    left.objects = {key: each for key, each in left.objects.items() if key[0] == "configmaps"}
+    assert [each["metadata"]["labels"]["streamkeep/cluster"] for each in left.objects.values()] == [NAME]
+    guards.check_trust(plan, left)
+    await guards.check_removals(plan, left, environment={})
 
 
 def test_an_issuer_of_another_group_is_another_source():

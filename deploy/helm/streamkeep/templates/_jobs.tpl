@@ -81,7 +81,7 @@ data:
   {{- dict "plan.json" (include "streamkeep.plan" (first .)) | toYaml | nindent 2 }}
 {{- end -}}
 
-{{/* (root, job, further metadata): an account that may read the release's Services and claims, and keep its secrets. */}}
+{{/* (root, job, further metadata): an account that may read the release's claims and plan, and keep its secrets. */}}
 {{- define "streamkeep.jobAccount" -}}
 {{- $root := first . -}}
 {{- $name := include "streamkeep.name" $root -}}
@@ -100,7 +100,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ $metadata }}
 rules:
-- {apiGroups: [""], resources: [services, persistentvolumeclaims], verbs: [get, list]}
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+- {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-provision]}
 {{- with $secrets }}
 - {apiGroups: [""], resources: [secrets], verbs: [get{{ if $isIssuer }}, update{{ end }}], resourceNames: {{ toJson . }}}
 {{- end }}
@@ -136,8 +137,8 @@ containers:
   - {name: {{ .name }}, mountPath: /{{ .name }}, readOnly: true}
   {{- end }}
 volumes:
-{{- /* A test compares the cluster with the values last applied, which a refused upgrade has not changed. */}}
-- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ eq $job "test" | ternary "provision" $job }}}}
+{{- /* These two compare the cluster with the values last applied, which a refused upgrade has not changed. */}}
+- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ has $job (list "test" "wait") | ternary "provision" $job }}}}
 {{- range slice . 2 }}
 - {{ toJson . }}
 {{- end }}

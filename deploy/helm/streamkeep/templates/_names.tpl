@@ -144,7 +144,7 @@ and `names` also the other ways to write them. A certificate without names is on
 {{- dict "certificates" $certificates | toJson -}}
 {{- end -}}
 
-{{/* Where the release's CA comes from. An upgrade compares it with the annotation of the bootstrap Service. */}}
+{{/* Where the release's CA comes from. The hook refuses to change it by accident. */}}
 {{- define "streamkeep.trust" -}}
 {{- with .Values.certificates -}}
 {{- if not $.Values.security.enabled }}none

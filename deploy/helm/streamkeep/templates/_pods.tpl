@@ -32,6 +32,13 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 {{- $mounts = append $mounts (dict "name" $folder "mountPath" (print "/" $folder) "readOnly" true) -}}
 {{- $volumes = append $volumes (dict "name" $folder "secret" $secret) -}}
 {{- end -}}
+{{- /* These create topics. With security they cannot do so too early, because their ACLs wait for the brokers. */ -}}
+{{- if and (has $component (list "registry" "connect" "mirror")) (not $root.Values.security.enabled) (gt (int $root.Values.brokers.count) 1) -}}
+{{- $wait := include "streamkeep.jobPod" (list $root "wait") | fromYaml -}}
+{{- $_ := set (first $wait.containers) "resources" ($root.Values.jobs.resources | default dict) -}}
+{{- $_ := set $spec "initContainers" $wait.containers -}}
+{{- $volumes = concat $volumes $wait.volumes -}}
+{{- end -}}
 {{- with $own.tmp -}}
 {{- $mounts = append $mounts (dict "name" "tmp" "mountPath" "/tmp") -}}
 {{- $volumes = append $volumes (dict "name" "tmp" "emptyDir" (dict "sizeLimit" .)) -}}

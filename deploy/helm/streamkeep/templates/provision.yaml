@@ -4,15 +4,17 @@ and the components, like an application that depends on this chart, are not read
 */ -}}
 {{- define "streamkeep.pod.provision" -}}
 {{- $sources := list -}}
-{{- range $index, $user := (include "streamkeep.plan" . | fromJson).users -}}
-{{- $sources = append $sources (dict "secret" (dict "name" .secret "items" (list (dict "key" "password" "path" (toString $index))))) -}}
+{{- range (include "streamkeep.plan" . | fromJson).users -}}
+{{- $sources = append $sources (dict "secret" (dict "name" .secret "items" (list (dict "key" "password" "path" .secret)))) | uniq -}}
 {{- end -}}
 {{- $passwords := dict "name" "passwords" "projected" (dict "defaultMode" 0440 "sources" $sources) -}}
 certificate: admin
 {{ include "streamkeep.jobPod" (empty $sources | ternary (list . "provision") (list . "provision" $passwords)) }}
 {{- end -}}
 
-{{- $program := include "streamkeep.jobProgram" (list . "provision" dict) -}}
+{{- /* The hook compares new values with this plan, so it outlives the release, as the volumes do. */ -}}
+{{- $kept := dict "annotations" (dict "helm.sh/resource-policy" "keep") "labels" (dict "streamkeep/cluster" (include "streamkeep.name" .)) -}}
+{{- $program := include "streamkeep.jobProgram" (list . "provision" $kept) -}}
 {{- $pod := include "streamkeep.pod" (list . "provision" .Values.jobs) -}}
 {{- /* A Job cannot be changed or run again, so each revision has its own. */ -}}
 {{- $suffix := print .Release.Revision $program $pod | sha256sum | trunc 8 -}}

@@ -5,7 +5,7 @@
 # Where clients and brokers begin: any coordinator that is ready. It names the brokers.
 apiVersion: v1
 kind: Service
-{{ include "streamkeep.metadata" (list . "coordinator" "" (dict "annotations" (dict "streamkeep/trust" (include "streamkeep.trust" .)))) }}
+{{ include "streamkeep.metadata" (list . "coordinator" "") }}
 spec:
   selector: {{- include "streamkeep.selector" (list . "coordinator") | nindent 4 }}
   ports: [{name: grpc, port: 7101}]

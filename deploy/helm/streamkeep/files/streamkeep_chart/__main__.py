@@ -1,4 +1,4 @@
-"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|renew|test`."""
+"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|wait|renew|test`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,27 @@ from streamkeep import StreamkeepError
 from streamkeep_chart import guards, secrets
 from streamkeep_chart.kubernetes import ApiServer
 from streamkeep_chart.plan import JobError, Plan
-from streamkeep_chart.provision import provision
+from streamkeep_chart.provision import provision, until_replaced, wait_for_replicas
 from streamkeep_chart.verify import verify
 from streamkeep_common.seams.real.clock import RealClock
 
+PLAN = Path(__file__).with_name("plan.json")
 
-def run(job: str, plan: Plan) -> None:
+
+def read_plan() -> str:
+    return PLAN.read_text(encoding="utf-8")
+
+
+def run(job: str) -> None:
+    text = read_plan()
+    plan = Plan.parse(text)
     if job == "provision":
-        asyncio.run(provision(plan, os.environ, Path("/passwords")))
+        asyncio.run(
+            until_replaced(provision(plan, os.environ, Path("/passwords")), lambda: read_plan() != text)
+        )
+        return
+    if job == "wait":
+        asyncio.run(wait_for_replicas(plan, os.environ))
         return
     if job == "test":
         asyncio.run(verify(plan, os.environ))
@@ -30,7 +43,6 @@ def run(job: str, plan: Plan) -> None:
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=False)
         return
     guards.check_settings(plan)
-    guards.check_prefix(plan, namespace)
     guards.check_volumes(plan, namespace)
     guards.check_trust(plan, namespace)
     guards.check_host_names(plan, namespace)
@@ -42,6 +54,6 @@ def run(job: str, plan: Plan) -> None:
 
 if __name__ == "__main__":
     try:
-        run(sys.argv[1], Plan.parse(Path(__file__).with_name("plan.json").read_text(encoding="utf-8")))
+        run(sys.argv[1])
     except (JobError, StreamkeepError) as error:
         sys.exit(f"Error: {error}")

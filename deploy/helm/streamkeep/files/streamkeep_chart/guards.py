@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
+from typing import Any
 
 from streamkeep import Admin, StreamkeepError
 from streamkeep_chart.certificates import missing_names
@@ -12,7 +14,6 @@ from streamkeep_chart.kubernetes import Namespace, secret_files
 from streamkeep_chart.plan import JobError, Plan
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPIC_SETTINGS
 
-TRUST = "streamkeep/trust"
 CLAIM = re.compile(r"data(?P<volume>\d*)-(?P<cluster>.+)-(broker|coordinator)-(?P<id>\d+)")
 GRACE_S = {"coordinator": 30, "broker": 60}
 """The pods' terminationGracePeriodSeconds."""
@@ -35,28 +36,27 @@ def check_settings(plan: Plan) -> None:
         raise JobError(str(error)) from None
 
 
-def check_prefix(plan: Plan, namespace: Namespace) -> None:
-    """The release keeps its names. Under others it would be a new cluster, with new volumes and a new CA."""
-    for service in namespace.find("services", plan.labels):
-        name = service["metadata"]["name"]
-        if TRUST in service["metadata"].get("annotations", {}) and name != plan.name:
-            raise JobError(
-                f"these values would replace the cluster {name} with an empty one named {plan.name}. "
-                f"Set fullnameOverride={name}"
-            )
+def _claims(plan: Plan, namespace: Namespace) -> list[re.Match[str]]:
+    found = [each["metadata"] for each in namespace.find("persistentvolumeclaims", plan.labels)]
+    kept = [each["name"] for each in found if "deletionTimestamp" not in each]
+    return [claim for name in kept if (claim := CLAIM.fullmatch(name))]
+
+
+def _earlier_plan(plan: Plan, namespace: Namespace) -> dict[str, Any] | None:
+    """Return the plan that was applied last, also after `helm uninstall`. It binds while volumes exist."""
+    program = namespace.get("configmaps", f"{plan.name}-provision")
+    return json.loads(program["data"]["plan.json"]) if program and _claims(plan, namespace) else None
 
 
 def check_volumes(plan: Plan, namespace: Namespace) -> None:
-    """The servers keep their volumes. After `helm uninstall`, only the claims tell what the values were."""
-    found = [each["metadata"] for each in namespace.find("persistentvolumeclaims", plan.labels)]
-    kept = [each["name"] for each in found if "deletionTimestamp" not in each]
-    claims = [claim for name in kept if (claim := CLAIM.fullmatch(name))]
+    """The servers keep their names and volumes. Under other names they would be a new cluster."""
+    claims = _claims(plan, namespace)
     own = [each for each in claims if each["cluster"] == plan.name]
     if claims and not own:
         name = claims[0]["cluster"]
         raise JobError(
-            f"these values would start an empty cluster named {plan.name} beside the volumes of {name}. "
-            f"Set fullnameOverride={name}, or delete those claims"
+            f"these values would replace the cluster {name} with an empty one named {plan.name}. "
+            f"Set fullnameOverride={name}, or delete its volume claims"
         )
     for each in own:
         if int(each["volume"] or 1) > plan.volumes and int(each["id"]) <= plan.brokers:
@@ -68,12 +68,12 @@ def check_volumes(plan: Plan, namespace: Namespace) -> None:
 
 def check_trust(plan: Plan, namespace: Namespace) -> None:
     """The CA stays the same. It would not after an upgrade that leaves out the values file, for example."""
-    service = namespace.get("services", plan.name)
-    before = service["metadata"].get("annotations", {}).get(TRUST) if service else None
-    if before not in (None, plan.trust) and not plan.allow_new_ca:
+    earlier = _earlier_plan(plan, namespace)
+    before = earlier["trust"] if earlier else plan.trust
+    if before != plan.trust and not plan.allow_new_ca:
         raise JobError(
             f"these values change the source of certificates from {before} to {plan.trust}, which locks out "
-            "the current clients. If you intend that, set certificates.allowNewCa=true for this upgrade"
+            "the current clients. If you intend that, set certificates.allowNewCa=true this once"
         )
 
 
@@ -93,23 +93,40 @@ def check_host_names(plan: Plan, namespace: Namespace) -> None:
 
 
 async def check_removals(plan: Plan, namespace: Namespace, environment: Mapping[str, str]) -> None:
-    """No server goes that the cluster needs.
+    """Neither a server nor the bucket goes while the cluster needs it.
 
-    The cluster is asked only if a count is lowered, so that an upgrade can repair one that is down.
+    The cluster is asked only if the values remove one, so that an upgrade can repair a cluster that is down.
     """
-    beyond = (f"coordinator-{plan.coordinators + 1}", f"broker-{plan.brokers + 1}")
-    if not any(namespace.get("services", f"{plan.name}-{each}") for each in beyond):
+    if not (earlier := _earlier_plan(plan, namespace)):
+        return
+    drops_bucket = earlier["tier_url"] and not plan.tier_url
+    if (
+        not drops_bucket
+        and earlier["brokers"] <= plan.brokers
+        and earlier["coordinators"] <= plan.coordinators
+    ):
         return
     try:
         async with connect(environment) as admin:
+            if drops_bucket:
+                await _check_bucket_is_unused(admin)
             # Drained first, a broker cannot get a new replica between the check and its removal.
             for broker_id in await _removable_brokers(plan, admin):
                 await admin.drain_broker(broker_id)
             await _removable_brokers(plan, admin)
     except StreamkeepError as error:
         raise JobError(
-            f"these values remove servers, and the cluster cannot say if it needs them: {error}"
+            f"these values remove servers or the bucket, and the cluster cannot say if it needs them: {error}"
+            "\nAfter `helm uninstall`, install with the earlier values first, or delete the volume claims"
         ) from None
+
+
+async def _check_bucket_is_unused(admin: Admin) -> None:
+    if topics := {each.topic for each in (await admin.describe_tier()).partitions if each.uploaded_bytes}:
+        raise JobError(
+            f"these values take away the bucket, which has records of {', '.join(sorted(topics))}. "
+            "Keep tier.enabled; the topic setting tier=off stops uploads"
+        )
 
 
 async def _removable_brokers(plan: Plan, admin: Admin) -> list[int]:

@@ -10,7 +10,7 @@ import asyncio
 import json
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,16 +34,16 @@ ACL_RESOURCES = {
 
 
 async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path) -> None:
-    """`passwords` has a file for each user, named by its position. Raises JobError with all failures."""
-    cluster = await _wait_for_brokers(plan, environment)
+    """`passwords` has a file for each user, named as its secret. Raises JobError with all failures."""
+    cluster = await _wait_for_brokers(plan.brokers, environment)
     failures = [
         f"broker {each.broker_id} has replicas but no pod: set brokers.count to at least {each.broker_id}"
         for each in cluster.brokers
         if each.broker_id > plan.brokers and each.replicas
     ]
-    for index, user in enumerate(plan.users):
+    for user in plan.users:
         try:
-            await _apply_user(user, Password(user.name, file=passwords / str(index)), environment)
+            await _apply_user(user, Password(user.name, file=passwords / user.secret), environment)
         except (JobError, StreamkeepError, ValueError) as error:
             failures.append(f"user {user.name}: {error}")
     failures += await _apply_acls(plan, environment)
@@ -55,6 +55,20 @@ async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path)
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
+
+
+async def until_replaced(work: Awaitable[None], is_replaced: Callable[[], bool]) -> None:
+    """Raise JobError if the values change during `work`.
+
+    Helm leaves the job of a failed upgrade running. It could wait for a broker for weeks, and then undo what
+    later upgrades have applied.
+    """
+    task = asyncio.ensure_future(work)
+    while not (await asyncio.wait([task], timeout=RETRY_S))[0]:
+        if is_replaced():
+            task.cancel()
+            raise JobError("a later upgrade has replaced these values")
+    await task
 
 
 async def _run_all(commands: Iterable[list[str]], environment: Mapping[str, str]) -> list[str]:
@@ -95,8 +109,15 @@ async def quorum_faults(plan: Plan, environment: Mapping[str, str]) -> list[str]
     ]
 
 
-async def _wait_for_brokers(plan: Plan, environment: Mapping[str, str]) -> DescribeClusterResponse:
-    """Wait until all brokers have registered. A topic that is created earlier would get too few replicas."""
+async def wait_for_replicas(plan: Plan, environment: Mapping[str, str]) -> None:
+    """Wait until a new topic would get as many replicas as it will with all brokers."""
+    texts = COORDINATOR_SETTINGS.defaults() | plan.settings["coordinator"]
+    factor = COORDINATOR_SETTINGS.parse("default_replication_factor", texts["default_replication_factor"])
+    await _wait_for_brokers(min(plan.brokers, factor), environment)
+
+
+async def _wait_for_brokers(count: int, environment: Mapping[str, str]) -> DescribeClusterResponse:
+    """Wait until these brokers have registered. A topic that is created earlier gets too few replicas."""
     said = ""
     while True:
         try:
@@ -105,7 +126,7 @@ async def _wait_for_brokers(plan: Plan, environment: Mapping[str, str]) -> Descr
         except StreamkeepError as error:
             obstacle = f"the cluster: {error}"
         else:
-            missing = set(range(1, plan.brokers + 1)) - {each.broker_id for each in cluster.brokers}
+            missing = set(range(1, count + 1)) - {each.broker_id for each in cluster.brokers}
             if not missing and not cluster.stale:
                 return cluster
             obstacle = "a quorum" if cluster.stale else f"the brokers {sorted(missing)}"
