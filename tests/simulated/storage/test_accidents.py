@@ -152,3 +152,25 @@ def test_a_leader_that_finds_lost_writes_without_a_reboot_does_not_make_its_foll
             assert (await producer.send_and_wait("events", b"x")).offset == 1
 
     run_simulation(1, story)
+
+
+@pytest.mark.parametrize("journals", [False, True])
+@pytest.mark.parametrize(
+    "stops", [["clean"], ["kill"], ["clean", "clean"], ["clean", "kill"], ["kill", "clean"]]
+)
+def test_the_first_record_of_a_log_that_stayed_empty_through_restarts_survives_a_power_cut(stops, journals):
+    async def story(sim):
+        host = Host(sim)
+        manager = await host.start()
+        create(manager)
+        for how in stops:
+            if how == "clean":
+                await manager.stop()
+            host.die(power_cut=False)
+            manager = await host.start()
+        await acknowledge(manager, manager.get(TOPIC_ID, 0), b"small" if journals else LARGE)
+        host.die(power_cut=True)
+        expect(await host.start(), 1)
+
+    for seed in range(8):
+        run_simulation(seed, story)

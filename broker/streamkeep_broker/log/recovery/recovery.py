@@ -172,6 +172,7 @@ class _Recovery:
                 raise
             return False
         end = last.next_offset = self._flushed_end = last_end.next_offset
+        self._names_unsynced = not last.size  # A shutdown does not flush a new log that is still empty.
         has_epochs = self._states.read_epochs() and self._epochs_reach(last_end)
         if end == 0:
             return self._floor == 0
