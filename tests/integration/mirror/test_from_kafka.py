@@ -5,7 +5,7 @@ import pytest
 from streamkeep import Admin, Consumer, Producer, errors
 from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
 from streamkeep.mirror.link import open_source
-from streamkeep.mirror.sources.kafka import reading
+from streamkeep.mirror.sources.kafka import admin, reading
 from streamkeep.mirror.sources.kafka.source import KafkaSource
 from streamkeep.testing import Cluster
 from streamkeep_broker.kafka.handlers import metadata
@@ -158,9 +158,28 @@ async def test_a_kafka_that_lists_no_broker_is_unavailable_and_has_not_lost_its_
         before = await source.describe()
         assert await source.share_groups() == []
         with monkeypatch.context() as fenced:
-            fenced.setattr(metadata, "endpoints", lambda *_: {})
+            fenced.setattr(metadata, "endpoints", lambda *_, **__: {})
             with pytest.raises(errors.UnavailableError, match="no broker is listed"):
                 await source.share_groups()
             with pytest.raises(errors.UnavailableError):
                 await source.take_point([])
         assert (await eventually(source.describe)).cluster_id == before.cluster_id != ""
+
+
+async def test_a_link_goes_on_when_its_kafka_clients_never_connect_again(clusters, monkeypatch):
+    """librdkafka sometimes ends so after a response without brokers. These clients begin so."""
+    monkeypatch.setattr(reading, "QUIET_S", 0.5)
+    monkeypatch.setattr(admin, "_REACH_TIMEOUT_S", 0.5)
+    for module, name in ((admin, "AdminClient"), (reading.kafka, "Consumer")):
+        monkeypatch.setattr(module, name, first_without_brokers(getattr(module, name)))
+    async with Admin(clusters[0].bootstrap) as source, Producer(clusters[0].bootstrap) as producer:
+        await source.create_topic("stranded", partitions=1)
+        await (await producer.send("stranded", b"v"))
+
+    async with running(config_of(clusters, "stranded")):
+        assert len(await agree(clusters, "stranded")) == 1
+
+
+def first_without_brokers(client_type):
+    changes = [{"bootstrap.servers": ""}]
+    return lambda properties: client_type(properties | (changes.pop() if changes else {}))

@@ -61,10 +61,12 @@ class MetadataHandlers(Handlers):
         encoder = self._encoded_topics(call.version, frozenset(brokers))
         encoder.forget_deleted(image)
         is_wanted = request.include_topic_authorized_operations
+        # After a response without brokers, librdkafka may never connect again.
+        listed = brokers or endpoints(image, call.listener, with_fenced=True)
         return MetadataResponse(
             brokers=[
                 MetadataResponseBroker(node_id=broker_id, host=host, port=port, rack=rack)
-                for broker_id, (host, port, rack) in brokers.items()
+                for broker_id, (host, port, rack) in listed.items()
             ],
             cluster_id=image.cluster_id,
             controller_id=min(brokers, default=-1),

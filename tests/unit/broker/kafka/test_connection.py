@@ -6,11 +6,13 @@ import struct
 from functools import wraps
 from inspect import signature
 from typing import ClassVar
+from unittest.mock import patch
 
 import pytest
 
 from streamkeep import Quota
 from streamkeep_broker.kafka import connection, server
+from streamkeep_broker.kafka.endpoints import endpoints
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
@@ -453,6 +455,22 @@ def test_metadata_leaves_out_a_fenced_broker():
         }
 
     run_kafka_world(story, brokers=2)
+
+
+def test_metadata_lists_the_fenced_brokers_if_there_is_no_other():
+    def all_fenced(image, listener, *, with_fenced=False):
+        return endpoints(image, listener) if with_fenced else {}
+
+    async def story(world):
+        await world.admin.create_topic("orders", partitions=1)
+        await world.sleep(1)
+        with patch("streamkeep_broker.kafka.handlers.metadata.endpoints", all_fenced):
+            response = await world.connect().call(METADATA, ALL_TOPICS)
+
+        assert ([each.node_id for each in response.brokers], response.controller_id) == ([1], -1)
+        assert response.topics[0].partitions[0].error_code == ErrorCode.LEADER_NOT_AVAILABLE
+
+    run_kafka_world(story)
 
 
 # --- settings ---

@@ -46,6 +46,11 @@ FIXED_PROPERTIES = {
 }
 """The consumer properties on which an exact copy depends. A link file cannot set them."""
 
+UNREACHED = (KafkaError._TIMED_OUT, KafkaError._TRANSPORT)
+"""A client that fails so is replaced. After a response that lists no broker, as when all of them are fenced,
+librdkafka may never connect again.
+"""
+
 _EARLIEST, _LATEST = OffsetSpec.earliest(), OffsetSpec.latest()  # type: ignore[no-untyped-call]
 _RESERVED = (*FIXED_PROPERTIES, "bootstrap.servers", "metadata.broker.list")
 _REFUSALS = (KafkaError._AUTHENTICATION, KafkaError._SSL, KafkaError.SASL_AUTHENTICATION_FAILED)
@@ -96,29 +101,29 @@ class KafkaAdmin:
     def __init__(self, endpoint: Endpoint) -> None:
         self._connection_error: KafkaError | None = None
         self._any_topic = OFFSETS_TOPIC
-        properties: dict[str, Any] = {**client_properties(endpoint), "error_cb": self._on_error}
+        self._properties: dict[str, Any] = {**client_properties(endpoint), "error_cb": self._on_error}
         try:
-            self._client = AdminClient(properties)
+            self._client = AdminClient(self._properties)
         except KafkaException as error:
             raise invalid_properties(error) from None
 
     async def cluster_id(self) -> str:
         """Ask for any one topic, and return the cluster id of that answer."""
         # `describe_cluster` aborts the process if Kafka lists no broker, as when all of them are fenced.
-        asked = kafka.TopicCollection([self._any_topic])
-        futures = self._client.describe_topics(asked, request_timeout=_REACH_TIMEOUT_S)
+        client, asked = self._client, kafka.TopicCollection([self._any_topic])
+        futures = client.describe_topics(asked, request_timeout=_REACH_TIMEOUT_S)
         await self._results(futures, skip=(UnknownTopicError, AuthorizationFailedError))
         try:
-            return str(self._client.cluster_id(timeout=0))
+            return str(client.cluster_id(timeout=0))
         except KafkaException as error:
-            raise self._failure(error) from None
+            raise self._failure(client, error) from None
 
     async def topic_names(self) -> list[str]:
-        listing = asyncio.to_thread(self._client.list_topics, timeout=TIMEOUT_S)
+        client = self._client
         try:
-            return sorted((await listing).topics)
+            return sorted((await asyncio.to_thread(client.list_topics, timeout=TIMEOUT_S)).topics)
         except KafkaException as error:
-            raise self._failure(error) from None
+            raise self._failure(client, error) from None
 
     async def topics(self, names: Collection[str]) -> dict[str, KafkaTopic]:
         """Describe those of the topics that exist and are not internal to Kafka."""
@@ -182,11 +187,12 @@ class KafkaAdmin:
     async def _results(
         self, futures: Mapping[K, Future[Any]], *, skip: tuple[type[StreamkeepError], ...] = ()
     ) -> dict[K, Any]:
+        client = self._client  # It must outlive its calls, even if another call's failure replaces it.
         outcomes = await asyncio.gather(*map(asyncio.wrap_future, futures.values()), return_exceptions=True)
         results = {}
         for key, outcome in zip(futures, outcomes, strict=True):
             if isinstance(outcome, KafkaException):
-                error = self._failure(outcome)
+                error = self._failure(client, outcome)
                 if isinstance(key, kafka.TopicPartition):
                     error = type(error)(f"{key.topic}-{key.partition}: {error.message}", advice=error.advice)
                 if not isinstance(error, skip):
@@ -195,17 +201,19 @@ class KafkaAdmin:
                 raise UnavailableError(f"Kafka's response could not be read: {outcome}")
             else:
                 results[key] = outcome
-        self._client.poll(0)  # Delivers the queued connection errors, which are now out of date.
+        client.poll(0)  # Delivers the queued connection errors, which are now out of date.
         self._connection_error = None
         return results
 
-    def _failure(self, failure: KafkaException) -> StreamkeepError:
+    def _failure(self, client: AdminClient, failure: KafkaException) -> StreamkeepError:
         """Convert a failed call's error to a StreamkeepError. For a timeout or transport error, the last
-        connection error is reported instead, if there is one.
+        connection error is reported instead, if there is one, and later calls use a new client.
         """
-        self._client.poll(0)
+        client.poll(0)
         error: KafkaError = failure.args[0]
-        is_unreached = error.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT)
+        is_unreached = error.code() in UNREACHED
+        if is_unreached and client is self._client:
+            self._client = AdminClient(self._properties)
         return error_of(
             self._connection_error if is_unreached and self._connection_error is not None else error
         )

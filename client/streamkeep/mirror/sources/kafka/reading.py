@@ -23,6 +23,7 @@ from streamkeep.mirror.logs.fetching import BUDGET_BYTES, MAX_WINDOW_BYTES
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.mirror.sources.kafka.admin import (
     FIXED_PROPERTIES,
+    UNREACHED,
     KafkaAdmin,
     client_properties,
     error_of,
@@ -46,6 +47,8 @@ from streamkeep_common.seams.clock import Clock
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, start_task
 
 POLL_S = 0.05
+QUIET_S = 5.0
+"""A consumer that has received nothing for this long must show that it still reaches Kafka, in as long."""
 ROUND_BYTES = 8 * MIB
 ROUND_RECORDS = 50_000
 MIN_WINDOW_BYTES = 4 * MIB
@@ -197,8 +200,10 @@ class _Consumer:
 
     def __init__(self, config: LinkConfig, clock: Clock) -> None:
         self.requests = KafkaRequests(config.source)
+        self._config = config
         self._consumer = new_consumer(config)
         self._clock = clock
+        self._heard_s = clock.monotonic()
         self._codec = None if config.compression == SOURCE_CODEC else Codec[config.compression.upper()]
         self._assigned: dict[tuple[Any, Any], KafkaReader] = {}
 
@@ -215,6 +220,10 @@ class _Consumer:
             fetched = self._poll(offsets) if offsets else {}
         except KafkaException as error:
             raise error_of(error.args[0]) from None
+        if fetched or not offsets:
+            self._heard_s = self._clock.monotonic()
+        elif self._clock.monotonic() - self._heard_s > QUIET_S:
+            self._replace_if_cut_off()
         offsets_left = MAX_ROUND_OFFSETS
         for reader, each in fetched.items():
             if each.end_offset - each.offset > offsets_left:
@@ -226,6 +235,18 @@ class _Consumer:
                 offsets_left -= each.end_offset - each.offset
                 self._convert(reader, each)
         return fetched
+
+    def _replace_if_cut_off(self) -> None:
+        topic, _ = next(iter(self._assigned))
+        try:
+            self._consumer.list_topics(topic, timeout=QUIET_S)
+        except KafkaException as error:
+            if error.args[0].code() not in UNREACHED:
+                raise error_of(error.args[0]) from None
+            old, self._consumer, self._assigned = self._consumer, new_consumer(self._config), {}
+            old.close()
+        finally:
+            self._heard_s = self._clock.monotonic()
 
     def _assign(self, offsets: Mapping[KafkaReader, int]) -> None:
         leaving = [each for each, reader in self._assigned.items() if reader not in offsets]
