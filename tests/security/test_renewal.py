@@ -14,7 +14,7 @@ import pytest
 from streamkeep import Password, Token
 from streamkeep_common import methods
 from streamkeep_common.retry import RetryPolicy
-from streamkeep_common.seams import Headers, Status
+from streamkeep_common.seams import Headers, RpcError, Status
 from streamkeep_common.security import login, renewal, token_source
 from streamkeep_common.security.renewal import renewal_wait_s
 from streamkeep_common.security.token_source import TokenSource
@@ -121,6 +121,17 @@ async def test_streams_outlive_their_certificate_once_it_is_renewed(world, eager
     await outlive(world, streams, hours=2)
     await outlive(world, streams + await open_streams(channel), hours=1)
     assert not world.refusals
+
+
+async def test_a_certificate_is_renewed_in_its_own_name_after_a_call_in_another(world, eager):
+    await world.start()
+    channel = world.dial(world.certified("alice", lifetime=timedelta(hours=1)))
+    streams = await open_streams(channel)
+    forwarded = replace(methods.WHO_AM_I, headers=Headers(forwarded_for="User:bob"))
+    with pytest.raises(RpcError):
+        await channel.call(forwarded, WhoAmIRequest(), timeout_s=30)
+    world.certified("alice")
+    await outlive(world, streams, hours=2)
 
 
 async def test_a_certificate_that_the_server_refuses_does_not_replace_a_working_connection(

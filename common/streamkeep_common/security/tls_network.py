@@ -147,7 +147,7 @@ class _Channel:
         # The id tells the server which open streams a renewed certificate applies to.
         marked = replace(headers, renewal_id=self._renewal_id)
         if headers.authorization or not self._headers.authorization:
-            self._headers = marked
+            self._headers = replace(marked, forwarded_for="")
         return marked
 
     async def _explain(self, used: _Dialed, error: RpcError) -> RpcError:
