@@ -6,9 +6,9 @@ from unittest.mock import patch
 
 import pytest
 
-from streamkeep_broker.kafka.data_path import sessions
 from streamkeep_broker.kafka.data_path.fetch import Fetch
-from streamkeep_broker.kafka.data_path.readers import READER_LIFETIME_REQUESTS
+from streamkeep_broker.kafka.fetch_state import sessions
+from streamkeep_broker.kafka.fetch_state.readers import READER_LIFETIME_REQUESTS
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, ForgottenTopic
 from tests.support.kafka.batches import FETCH_BY_NAME, fetch_request, produce_request, rows_by_offset

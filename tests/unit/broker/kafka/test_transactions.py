@@ -11,7 +11,7 @@ from streamkeep_broker.kafka.wire.records import READ_COMMITTED
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.transactions import machine
 from streamkeep_common.errors import NotLeaderError
-from tests.support.kafka.batches import fetch, rows_by_offset
+from tests.support.kafka.batches import fetch, rows_by_offset, split_batches
 from tests.support.kafka.group_member import RawMember, commit, committed
 from tests.support.kafka.simulated import run_kafka_world
 from tests.support.kafka.transactions import Session, first_error
@@ -76,6 +76,35 @@ async def visible(world):
 
 async def open_group(world):
     await world.connect().call(groups.FIND_COORDINATOR, groups.FindCoordinatorRequest(key="g"), 3)
+
+
+@pytest.mark.parametrize("limit_bytes", [100, 200, 300, 500])
+def test_small_fetches_hide_aborted_and_open_records_whatever_was_read_ahead(limit_bytes):
+    async def story(world):
+        producer, client = await RawProducer(world, 2).start(), world.connect()
+        for value in (b"committed", b"aborted", b"committed", b"aborted", b"open"):
+            for sequence in range(4):
+                assert not await producer.write(sequence, value)
+            assert value == b"open" or not await producer.end(commit=value == b"committed")
+
+        async def read(offset, level):
+            response = await fetch(
+                client, "t", offset, isolation_level=level, partition_max_bytes=limit_bytes
+            )
+            await world.sleep(0.1)
+            last = split_batches(response.records)[-1]
+            return last.base_offset + last.last_offset_delta + 1, rows_by_offset(response.records)
+
+        for first_level in (0, READ_COMMITTED):
+            for start in range(14):
+                offset, _ = await read(start, first_level)
+                wanted, found = [each for each in (*range(4), *range(10, 14)) if each >= offset], []
+                while offset < 20:
+                    offset, rows = await read(offset, READ_COMMITTED)
+                    found += rows
+                assert found == wanted
+
+    run(story)
 
 
 def test_a_v1_producer_keeps_its_epoch_and_sequences_beyond_the_limit_on_client_epochs(monkeypatch):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
-from streamkeep_broker.kafka.data_path.sessions import Key
+from streamkeep_broker.kafka.fetch_state.sessions import Key
 from streamkeep_broker.log.read import ReadCursor
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import StreamkeepError

@@ -1,0 +1,1 @@
+"""What a Kafka connection keeps between its Fetch requests."""
