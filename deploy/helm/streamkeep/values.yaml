@@ -132,7 +132,7 @@ outside:
   tlsSecret: ""
 
 security:
-  # Require TLS, authentication and ACLs. Without them, everybody who reaches the cluster has full access.
+  # Require TLS, authentication and ACLs. Without them, anyone who reaches the cluster has full access.
   enabled: true
   # Principals besides `User:admin` to which ACLs do not apply.
   # @schema principals
@@ -169,15 +169,15 @@ certificates:
 networkPolicy:
   # Close all ports but those that are needed.
   enabled: true
-  # The peers that may use the cluster and the registry from inside Kubernetes. If empty, everybody may. The ports
+  # The peers that may use the cluster and the registry from inside Kubernetes. If empty, all peers may. The ports
   # of `outside` stay open to all, pods included.
   # @schema peers
   clients: []
-  # The peers that may scrape metrics. If empty, nobody may.
+  # The peers that may scrape metrics. If empty, none may.
   # @schema peers
   monitoring:
   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
-  # The peers that may reach the console, which speaks plain HTTP to its proxy. If empty, nobody may.
+  # The peers that may reach the console, which speaks plain HTTP to its proxy. If empty, none may.
   # @schema peers
   ingress:
   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}

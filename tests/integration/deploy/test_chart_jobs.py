@@ -15,6 +15,7 @@ from streamkeep_chart.plan import JobError
 from streamkeep_chart.provision import has_topic_defaults, provision, quorum_faults, wait_for_replicas
 from streamkeep_chart.verify import verify
 from tests.support.processes.cluster import Cluster
+from tests.support.waiting import eventually, until
 from tests.unit.deploy.chart import NAME, SWITCHES, MemoryNamespace, plan_of, release
 
 pytestmark = pytest.mark.process
@@ -140,9 +141,8 @@ async def test_components_wait_for_as_many_brokers_as_their_topics_get_replicas(
         replace(plan, settings={"coordinator": {"default_replication_factor": "1"}}), environment
     )
     waiting = asyncio.create_task(wait_for_replicas(plan, environment))
-    while "the brokers [2, 3]" not in capsys.readouterr().out:
-        assert not waiting.done()
-        await asyncio.sleep(0.05)
+    await until(lambda: waiting.done() or "the brokers [2, 3]" in capsys.readouterr().out)
+    assert not waiting.done()
     waiting.cancel()
 
 
@@ -156,10 +156,14 @@ async def test_the_brokers_keep_a_bucket_that_has_records(tmp_path):
             await admin.create_topic("kept", partitions=1, settings={"tier": "on", "tier_upload_ms": "1s"})
             await check_removals(plan, installed, environment)
             await (await producer.send("kept", b"a"))
-            with pytest.raises(JobError, match="records of kept"):
-                while True:
-                    await check_removals(plan, installed, environment)
-                    await asyncio.sleep(0.1)
+
+            async def is_refused():
+                (outcome,) = await asyncio.gather(
+                    check_removals(plan, installed, environment), return_exceptions=True
+                )
+                assert isinstance(outcome, JobError) and "records of kept" in str(outcome)
+
+            await eventually(is_refused)
 
 
 async def test_a_broker_is_removed_only_when_the_cluster_says_that_it_is_empty(tmp_path):

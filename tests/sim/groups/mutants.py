@@ -122,7 +122,7 @@ MUTANTS = (
         "a partition is handed over before its last reader has let go of it",
         hand_over_before_release,
         in_the_simulated_group,
-        first_seed=193,
+        first_seed=231,
     ),
     Mutant(
         "commit-of-old-epoch",
