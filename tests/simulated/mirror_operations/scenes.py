@@ -1,11 +1,14 @@
 """Situations that the tests of several mirror operations start from."""
 
+import asyncio
+import itertools
 from unittest.mock import patch
 
 from streamkeep.mirror.codes import subject_of
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
 from streamkeep.mirror.sources.cluster import ClusterSource
+from streamkeep_common import methods
 from streamkeep_common.errors import RestorePointUnavailableError
 from tests.support.waiting import eventually
 
@@ -83,3 +86,48 @@ async def disaster(regions, topic="t"):
 AFTER_FAILOVER = [[b"old", b"plain"], [b"old"]]
 CUT_FROM_MIRROR = [[b"early", b"late"], [b"late"]]
 CUT_FROM_SOURCE = [[b"early", b"late", b"lost"], [b"late"]]
+
+CHANGES = (
+    methods.ALTER_MIRRORS,
+    methods.MIRROR_APPEND,
+    methods.CREATE_TOPICS,
+    methods.DELETE_TOPICS,
+    methods.PRODUCE,
+    methods.COMMIT_OFFSETS,
+    methods.INIT_TRANSACTIONS,
+    methods.END_TRANSACTION,
+    methods.ABORT_TRANSACTION,
+)
+
+
+async def run_and_kill(regions, operation, config, changes):
+    """Kill an operation once this many of its changes are on their way. Returns False if it finishes
+    first."""
+    sent, killed, fabric = itertools.count(1), asyncio.Event(), regions.simulation.fabric
+    machine, task = regions.start("victim", config, operation)
+
+    def kill():
+        machine.kill()
+        killed.set()
+
+    def tap(source, _target, _data):
+        if source == "victim" and next(sent) == changes:
+            machine.process.pause()
+            fabric.later(0.05, kill)
+
+    fabric.taps = dict.fromkeys((each.path for each in CHANGES), tap)
+    waiting = asyncio.create_task(killed.wait())
+    await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
+    fabric.taps = {}
+    waiting.cancel()
+    if task.done():
+        task.result()
+    return killed.is_set()
+
+
+async def clear_away(regions):
+    """Delete all topics, so that the next round is not slowed by them."""
+    for side in (regions.east, regions.west):
+        await side.admin.delete_topics(
+            [each.name for each in await side.admin.list_topics() if not each.internal]
+        )

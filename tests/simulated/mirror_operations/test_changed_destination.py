@@ -1,5 +1,6 @@
 """What changes in the destination is never shown as fine, even if the link has not noticed it."""
 
+import itertools
 from unittest.mock import patch
 
 import pytest
@@ -11,7 +12,7 @@ from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, said
+from tests.simulated.mirror_operations.scenes import clear_away, fail_over, run_and_kill, said
 
 
 async def two_mirrors(regions):
@@ -31,9 +32,9 @@ async def replaced_by_a_topic(regions, config):
     await regions.west.admin.create_topic("b", partitions=1)
 
 
-async def replaced_by_an_empty_mirror(regions, config):
-    await deleted(regions, config)
-    source = source_topic(await regions.east.admin.describe_topic("b"))
+async def replaced_by_an_empty_mirror(regions, config, topic="b"):
+    await regions.west.admin.delete_topic(topic)
+    source = source_topic(await regions.east.admin.describe_topic(topic))
     cluster_id = (await regions.east.admin.describe_cluster()).cluster_id
     await create_mirror(regions.west.client, planning.new_mirror(config.name, cluster_id, source))
 
@@ -77,6 +78,26 @@ def test_a_status_and_a_failover_report_a_mirror_that_is_gone(change, state, fin
             await check(regions, config)
 
     story()
+
+
+@in_two_regions
+async def test_a_repeated_failover_names_what_the_point_does_not_cover_wherever_it_was_killed(regions):
+    for changes in itertools.count(1):
+        for topic in f"a{changes}", f"b{changes}":
+            await regions.east.admin.create_topic(topic, partitions=1)
+            await regions.east.write(topic, [b"old"])
+        config = regions.config("*", name=f"dr{changes}")
+        link = await regions.run_link(config)
+        await regions.stop_link(link)
+        await replaced_by_an_empty_mirror(regions, config, f"b{changes}")
+        was_killed = await run_and_kill(regions, fail_over, config, changes)
+        for dry_run in (True, False):
+            report = await regions.operate(fail_over, config, dry_run=dry_run)
+            assert [each for each in said(report) if "point-short" in each] == [f"point-short b{changes} 0"]
+        await clear_away(regions)
+        if not was_killed:
+            break
+    assert changes > 4
 
 
 @in_two_regions

@@ -3,7 +3,6 @@
 Between two such requests an operation only reads, so a kill there has the same effect as the earlier kill.
 """
 
-import asyncio
 import itertools
 
 import pytest
@@ -12,62 +11,18 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
-from streamkeep_common import methods
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
     AFTER_FAILOVER,
     CUT_FROM_MIRROR,
     CUT_FROM_SOURCE,
+    clear_away,
     disaster,
     fail_over,
     mirrored,
+    run_and_kill,
+    said,
 )
-
-CHANGES = (
-    methods.ALTER_MIRRORS,
-    methods.MIRROR_APPEND,
-    methods.CREATE_TOPICS,
-    methods.DELETE_TOPICS,
-    methods.PRODUCE,
-    methods.COMMIT_OFFSETS,
-    methods.INIT_TRANSACTIONS,
-    methods.END_TRANSACTION,
-    methods.ABORT_TRANSACTION,
-)
-
-
-async def run_and_kill(regions, operation, config, changes):
-    """Kill an operation once this many of its changes are on their way. Returns False if it finishes
-    first."""
-    sent, killed, fabric = itertools.count(1), asyncio.Event(), regions.simulation.fabric
-    machine, task = regions.start("victim", config, operation)
-
-    def kill():
-        machine.kill()
-        killed.set()
-
-    def tap(source, _target, _data):
-        if source == "victim" and next(sent) == changes:
-            machine.process.pause()
-            fabric.later(0.05, kill)
-
-    fabric.taps = dict.fromkeys((each.path for each in CHANGES), tap)
-    waiting = asyncio.create_task(killed.wait())
-    await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
-    fabric.taps = {}
-    waiting.cancel()
-    if task.done():
-        task.result()
-    return killed.is_set()
-
-
-async def clear_away(regions, link):
-    """Stop the link and delete all topics, so that the next round is not slowed by them."""
-    await regions.stop_link(link)
-    for side in (regions.east, regions.west):
-        await side.admin.delete_topics(
-            [each.name for each in await side.admin.list_topics() if not each.internal]
-        )
 
 
 @in_two_regions
@@ -77,7 +32,7 @@ async def test_failover_and_failback_end_the_same_wherever_they_are_killed(regio
         topic = f"t{changes}"
         config = await disaster(regions, topic)
         was_killed = await run_and_kill(regions, fail_over, config, changes)
-        await regions.operate(fail_over, config)
+        assert set(said(await regions.operate(fail_over, config))) <= {f"already-cut {topic}"}
         assert (await west.values(topic), await west.offset(topic)) == (AFTER_FAILOVER, 1)
         assert await west.values(f"{topic}.diverged") == CUT_FROM_MIRROR
         await west.write(topic, [b"new"])
@@ -87,7 +42,8 @@ async def test_failover_and_failback_end_the_same_wherever_they_are_killed(regio
         assert await east.values(f"{topic}.diverged") == CUT_FROM_SOURCE
         link = await regions.run_link(config.reversed())
         assert await east.values(topic) == await west.values(topic)
-        await clear_away(regions, link)
+        await regions.stop_link(link)
+        await clear_away(regions)
         if not was_killed:
             break
     assert changes > 8
@@ -113,7 +69,8 @@ async def test_a_killed_switchover_can_be_finished_or_cancelled(regions):
         assert (await east.state(topic), await west.state(topic)) == ("mirror", "writable")
         assert await west.values(topic) == await east.values(topic)
         assert await west.offset(topic) == await east.offset(topic)
-        await clear_away(regions, link)
+        await regions.stop_link(link)
+        await clear_away(regions)
         if not was_killed:
             break
     assert changes > 8

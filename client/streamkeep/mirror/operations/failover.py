@@ -38,7 +38,12 @@ from streamkeep.mirror.operations.steps import (
     silently,
     stored_state,
 )
-from streamkeep.mirror.operations.truncation import MirrorLog, PromotionPlan, plan_promotion
+from streamkeep.mirror.operations.truncation import (
+    MirrorLog,
+    PromotionPlan,
+    earlier_shortfalls,
+    plan_promotion,
+)
 from streamkeep.mirror.progress.points import partitions_in, partitions_of, point_of_partition
 from streamkeep.mirror.progress.state import (
     USED,
@@ -90,8 +95,11 @@ async def failover(
 
     async def attempt() -> Report:
         of_link = await topics_of_link(destination, link)
-        mirrors, report = plans.plan_failover(plans.select_topics(link, of_link, topics))
+        selected = plans.select_topics(link, of_link, topics)
+        mirrors, report = plans.plan_failover(selected)
         state = await stored_state(destination, link)
+        truncated = filter(plans.is_cut, mirrors) if mirrors else selected
+        report.add(each for topic in truncated for each in earlier_shortfalls(topic, state.point_of(topic)))
         # Groups can have read the mirrors since the link last compared them.
         compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
         if not mirrors:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from streamkeep.mirror import codes
 from streamkeep.mirror.logs.diverged import Tail
-from streamkeep.mirror.operations.plans import PartitionChange
+from streamkeep.mirror.operations.plans import PartitionChange, point_to_keep
 from streamkeep.mirror.planning import is_compacted, is_tiered, settings_in
 from streamkeep.mirror.progress.checkpoints import epoch_at
 from streamkeep.mirror.progress.points import first_offsets
@@ -17,7 +17,7 @@ from streamkeep_common.findings import Finding, Kind
 from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, CUT_TAIL, MirrorBranch, MirrorCut
-from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint
+from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
 
@@ -46,11 +46,8 @@ class PromotionPlan(NamedTuple):
 def plan_promotion(log: MirrorLog) -> PromotionPlan:
     """Plan the promotion of one partition."""
     (topic, number), kept, end, point = log.partition, log.whole_until, log.end_offset, log.point
-    stable, findings = log.stable_offset, []
-    if point is None or end < point.end_offset:
-        missing = None if point is None else range(end, point.end_offset)
-        findings.append(codes.POINT_SHORT(topic=topic, partition=number, offsets=missing))
-    elif kept < end:
+    stable, findings = log.stable_offset, _shortfall(log.partition, point, end)
+    if point is not None and kept < end:
         stable = min(point.stable_offset, kept)
         findings.append(codes.RECORDS_CUT(topic=topic, partition=number, offsets=range(kept, end)))
     epoch = epoch_at(log.checkpoint, kept - 1)
@@ -58,6 +55,23 @@ def plan_promotion(log: MirrorLog) -> PromotionPlan:
     return PromotionPlan(
         PartitionChange(log.partition, end, kept, log.tail.records), branch, log.tail, findings
     )
+
+
+def earlier_shortfalls(topic: TopicInfo, stored: StoredPoint | None) -> Iterator[Finding]:
+    """Yield again which partitions fell short of the restore point when an earlier run truncated `topic`.
+    That run may have been interrupted before it could say so.
+    """
+    if topic.mirror.peer_topic_id != topic.topic_id:  # Otherwise the branches are outdated.
+        for branch in topic.mirror.branches:
+            point = point_to_keep(stored, topic, branch.partition)
+            yield from _shortfall(TopicPartition(topic.name, branch.partition), point, branch.offset)
+
+
+def _shortfall(partition: TopicPartition, point: PartitionPoint | None, end_offset: int) -> list[Finding]:
+    if point is not None and end_offset >= point.end_offset:
+        return []
+    missing = None if point is None else range(end_offset, point.end_offset)
+    return [codes.POINT_SHORT(topic=partition.topic, partition=partition.partition, offsets=missing)]
 
 
 class Divergence(NamedTuple):
