@@ -80,6 +80,8 @@ class Watch:
             self._explained_starts[each] = max(self._explained_starts[each], at.log_start_offset)
         if (INPUT, 0) not in partitions or (OUTPUT, 0) not in partitions:
             return
+        if self.state(self._world.source, INPUT) == TOPIC_MIRROR:
+            return  # A failback has just ended. A point of mirrors promises nothing (`source-is-mirror`).
         outputs = [self._committed_outputs(number, partitions[OUTPUT, number]) for number in (0, 1)]
         if None not in outputs:
             offsets = {
