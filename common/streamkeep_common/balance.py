@@ -15,6 +15,12 @@ from streamkeep_common.limits import SHARD_ID_STEP
 
 Replicas = tuple[int, ...]
 
+INTERNAL_REPLICAS = 3
+"""The replication factor that internal topics should reach.
+
+A smaller cluster uses one replica per machine until more machines join.
+"""
+
 TOLERATED_COUNT = 3
 TOLERATED_SHARE = 0.2
 """Two brokers are uneven if one has more than TOLERATED_COUNT, and more than this share, above the other."""
@@ -47,6 +53,11 @@ def machine_count(brokers: Sequence[Broker]) -> int:
     """Return the number of machines on which these brokers run."""
     others = siblings(brokers)
     return len({min({each.broker_id, *others.get(each.broker_id, ())}) for each in brokers})
+
+
+def internal_replicas(available: Sequence[Broker]) -> int:
+    """Return the replication factor to which internal topics grow when these brokers can accept replicas."""
+    return min(INTERNAL_REPLICAS, machine_count(available))
 
 
 class Racks:
@@ -106,6 +117,11 @@ class Racks:
         return any(
             racks.count(rack) <= most - 2 and used.count(rack) < size for rack, size in self._sizes.items()
         )
+
+    def crowded_followers(self, replicas: Sequence[int], available: Iterable[int]) -> list[int]:
+        """Return the followers that an available broker could replace to repair a rack violation."""
+        spare = [each for each in available if each not in replicas] if self.is_violated(replicas) else []
+        return [old for old in replicas[1:] if any(self.gain(replicas, old, new) > 0 for new in spare)]
 
     def successor_limit(self, leader: int, led: int) -> int:
         """Return how many of the `led` partitions of `leader` may fail over to any one broker.

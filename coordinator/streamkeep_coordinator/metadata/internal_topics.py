@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from streamkeep_common.balance import machine_count
+from streamkeep_common.balance import internal_replicas
 from streamkeep_common.errors import InvalidReplicationFactorError, UnavailableError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
 from streamkeep_common.limits import MIB
@@ -27,12 +27,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     ReassignPartitionsResponse,
     ReplicationFactorPlan,
 )
-
-INTERNAL_REPLICAS = 3
-"""The replication factor that internal topics should reach.
-
-A smaller cluster uses one replica per machine until more machines join.
-"""
 
 _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
 _SEGMENT_BYTES = MIB
@@ -69,7 +63,7 @@ def create_internal_topic(
 
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     """Return an internal topic that needs more replicas and can get them now, or None."""
-    wanted = min(INTERNAL_REPLICAS, machine_count(candidates(image)))
+    wanted = internal_replicas(candidates(image))
     for name in INTERNAL_TOPIC_LEVELS:
         topic = image.topic(name)
         if topic is not None and topic.internal and topic.replication_factor < wanted:
@@ -94,7 +88,7 @@ def add_replicas(image: ClusterImage, *, name: str) -> Decision[ReassignPartitio
 
     The factor is never lowered, even if brokers have been fenced since `lacking_replicas` chose the topic.
     """
-    wanted = min(INTERNAL_REPLICAS, machine_count(candidates(image)))
+    wanted = internal_replicas(candidates(image))
     if find_topic(image, name).replication_factor >= wanted:
         return Draft(image).decide(ReassignPartitionsResponse())
     plan = ReplicationFactorPlan(topic=name, replication_factor=wanted)

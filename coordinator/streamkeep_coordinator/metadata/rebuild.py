@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from streamkeep_common.balance import INTERNAL_REPLICAS
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.image.apply import LOST_EPOCHS
@@ -22,7 +23,7 @@ from streamkeep_common.topics import (
     OFFSETS_TOPIC,
     TRANSACTIONS_PARTITIONS,
 )
-from streamkeep_coordinator.metadata.internal_topics import INTERNAL_REPLICAS, INTERNAL_SETTINGS
+from streamkeep_coordinator.metadata.internal_topics import INTERNAL_SETTINGS
 from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_REBUILT,
     BrokerRecord,

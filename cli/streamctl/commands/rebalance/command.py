@@ -54,7 +54,7 @@ def rebalance(
     streamctl cluster rebalance --rate 20MiB   after adding brokers
     streamctl cluster rebalance --cancel
     """
-    from streamctl.commands.rebalance.proposal import propose
+    from streamctl.commands.rebalance.proposal import propose_rebalance
     from streamctl.connection import ask
 
     if cancel:
@@ -62,7 +62,7 @@ def rebalance(
         return
     is_given = rate_bytes is not None
     pace = Pace(at_once or FEW_AT_ONCE, DEFAULT_RATE_BYTES if rate_bytes is None else rate_bytes, is_given)
-    proposal = ask(invocation, propose)
+    proposal = ask(invocation, propose_rebalance)
     _show(invocation, proposal, is_dry=dry_run or not yes)
     proposal.check(pace.at_once)
     if dry_run or not (proposal.moves or proposal.begun):

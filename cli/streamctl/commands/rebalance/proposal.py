@@ -15,16 +15,21 @@ from streamctl.commands.rebalance.room import Key, Room
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.balance import target_replicas
 from streamctl.reports.table import Table
+from streamctl.stalls import Stall
 from streamctl.text import brokers_text, counted, size_text
+from streamctl.ui.output import note
 from streamkeep import StreamkeepError
 from streamkeep.admin.placement import reassignments_of
-from streamkeep_common.balance import Racks, Replicas
+from streamkeep_common.balance import Racks, Replicas, internal_replicas
 from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
 from streamkeep_proto.v1.broker_pb2 import LogDir
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, ReassignmentOutcome, TopicInfo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+
+UPKEEP_S = 25.0
+"""How long the coordinator may take to extend the internal topics to a broker or a rack that has joined."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +49,18 @@ class Proposal:
     def hidden(self) -> int:
         """The number of partitions that the user may not describe."""
         return max(self.cluster.partitions - len(self.partitions), 0)
+
+    @property
+    def is_premature(self) -> bool:
+        """Whether the coordinator is about to move an internal topic's replicas, which outdates the plan."""
+        live = [each for each in self.cluster.brokers if not (each.fenced or each.draining)]
+        available = {each.broker_id: each for each in live if self.room.is_writable(each.broker_id)}
+        racks, factors = Racks(self.cluster.brokers), Counter[str]()
+        for each in (it for it in self.partitions if it.is_internal):
+            if racks.crowded_followers(each.replicas, available):
+                return True
+            factors[each.topic] = max(factors[each.topic], len(each.replicas))
+        return any(each < internal_replicas(list(available.values())) for each in factors.values())
 
     @property
     def after(self) -> list[Partition]:
@@ -132,6 +149,17 @@ def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int],
         leaders[each.replicas[0]] += 1
         sizes.update(dict.fromkeys(each.replicas, each.size_bytes))
     return replicas, leaders, sizes
+
+
+async def propose_rebalance(cluster: Cluster) -> Proposal:
+    """Plan a rebalance as soon as the coordinator has placed the internal topics, or after UPKEEP_S."""
+    stall, proposal = Stall(UPKEEP_S), await propose(cluster)
+    if proposal.is_premature:
+        note("Waiting for the cluster to extend its internal topics to the new brokers.")
+    while proposal.is_premature and not stall.is_over():
+        await asyncio.sleep(1)
+        proposal = await propose(cluster)
+    return proposal
 
 
 async def propose(cluster: Cluster, *, draining: int = 0) -> Proposal:

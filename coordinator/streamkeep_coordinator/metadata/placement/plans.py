@@ -268,17 +268,11 @@ class RackRepairTargets:
 
     def partitions(self) -> Iterator[tuple[str, int]]:
         for each in self._topic.partitions:
-            if not each.is_moving and self._racks.is_violated(each.replicas) and self._crowded(each):
+            if not each.is_moving and self._racks.crowded_followers(each.replicas, self._available):
                 yield self._topic.name, each.partition
 
-    def _crowded(self, partition: PartitionImage) -> list[int]:
-        """Return the followers that an available broker in an emptier rack could replace."""
-        replicas = partition.replicas
-        spare = [each for each in self._available if each not in replicas]
-        return [old for old in replicas[1:] if any(self._racks.gain(replicas, old, new) > 0 for new in spare)]
-
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed | None:
-        old = self._crowded(partition)[-1]
+        old = self._racks.crowded_followers(partition.replicas, self._available)[-1]
         kept = [each for each in partition.replicas if each != old]
         found = self._placement.extend([self._image.brokers[each] for each in kept], 1, without=old)
         assert found is not None, f"no broker to spare for {topic.name}"

@@ -110,3 +110,24 @@ def test_a_broker_with_several_disks_gets_each_replica_on_one_with_room():
     proposal = propose(roomy(1) | {2: [disk("small", 15), disk("large", 40)]}, topic(*[[1]] * 4))
     proposal.check(4)
     assert sorted(each.directories[2] for each in proposal.moves) == [b"large"] * 3 + [b"small"]
+
+
+@pytest.mark.parametrize(
+    ("disks", "replicas", "racks", "is_premature"),
+    [
+        (roomy(1, 2), [1], "", True),
+        (roomy(1, 2, 3), [1, 2], "", True),
+        (roomy(1, 2, 3, 4), [1, 2, 3], "aabc", True),
+        (roomy(1, 2, 3, 4), [1, 3, 4], "aabc", False),
+        (roomy(1, 2, 3, 4), [1, 2, 3], "", False),
+        (roomy(1, 2) | {3: None}, [1, 2], "", False),
+        (roomy(1, 2) | {3: [disk("3", state=READ_ONLY)]}, [1, 2], "", False),
+        (roomy(1, 2, 3) | {4: None}, [1, 2, 3], "aabc", False),
+    ],
+)
+def test_a_rebalance_waits_only_for_moves_that_the_coordinator_will_make(
+    disks, replicas, racks, is_premature
+):
+    internal = topic(replicas, name="__consumer_offsets", internal=True)
+    proposal = propose(disks, internal, topic([1]), racks=dict(enumerate(racks, 1)), draining=0)
+    assert proposal.is_premature == is_premature
