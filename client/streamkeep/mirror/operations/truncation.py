@@ -59,7 +59,7 @@ def plan_promotion(log: MirrorLog) -> PromotionPlan:
 
 def earlier_shortfalls(topic: TopicInfo, stored: StoredPoint | None) -> Iterator[Finding]:
     """Yield again which partitions fell short of the restore point when an earlier run truncated `topic`.
-    That run may have been interrupted before it could say so.
+    That run may have been interrupted before it could report it.
     """
     if topic.mirror.peer_topic_id != topic.topic_id:  # Otherwise the branches are outdated.
         for branch in topic.mirror.branches:
