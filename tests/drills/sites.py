@@ -22,7 +22,6 @@ SECURED = {
 COORDINATOR = {"session-timeout-ms": "30s", "heartbeat-interval-ms": "1s", "default-partitions": 2}
 BROKER = {
     "retention-check-ms": "1s",
-    "compaction-check-ms": "5s",
     "journal-bytes": "1MiB",
     "disk-stall-ms": "60s",
     "replica-lag-ms": "30s",

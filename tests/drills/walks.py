@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 FIRST = "upgrade"
 """Only a walk that begins with this procedure opens the shop on the last release."""
-LENGTH = 6
 
 
 class Step(NamedTuple):
@@ -50,14 +49,19 @@ def careless(seed, mistakes):
 
 
 def pairs(seed, mistakes):
-    """Walks in which every procedure directly follows every procedure, itself included."""
+    """Walks in which every procedure directly follows every procedure, itself included.
+
+    A walk goes from FIRST to FIRST, in about as many steps as there are procedures.
+    """
     rng = random.Random(seed)
     unseen = {name: rng.sample(list(mistakes), len(mistakes)) for name in mistakes}
     walks = []
     while any(unseen.values()):
         names = [FIRST if unseen.get(FIRST) else max(unseen, key=lambda name: len(unseen[name]))]
-        while len(names) < LENGTH and unseen[names[-1]] and FIRST not in names[1:]:
-            names.append(unseen[names[-1]].pop())
+        while (choices := unseen[names[-1]]) and FIRST not in names[1:]:
+            if len(names) > 1:
+                choices.sort(key=lambda name: (name == FIRST) == (len(names) >= len(mistakes)))
+            names.append(choices.pop())
         steps = tuple(_step(rng, name, mistakes, rng.randrange(3)) for name in names)
         walks.append(Walk(seed + len(walks), steps))
     return walks
