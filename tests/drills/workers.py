@@ -7,6 +7,7 @@ Both write a line when they handle an order, and another when the cluster has st
 import os
 import signal
 import sys
+from functools import partial
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
@@ -15,7 +16,15 @@ from streamkeep import Tls
 from streamkeep.blocking import QueueConsumer
 from streamkeep.serializers.registry import RegistrySerializer
 from tests.drills.oracle import is_rejected
+from tests.drills.programs import wait_for
 from tests.drills.sites import kafka_options, tls_files
+
+HOST_IS_MOVING = (
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+)
+"""librdkafka retries a commit only twice after these errors."""
 
 
 def record_schema(name, /, **fields):
@@ -89,5 +98,15 @@ def _bill(consumer, before_day):
             lagging.add(message.partition())
         if message.partition() not in lagging:
             _note("billing", "begun", int(headers["entry"]))
-            consumer.commit(message, asynchronous=False)
+            wait_for(partial(_commit, consumer, message), "the group's host")
             _note("billing", "stored", int(headers["entry"]))
+
+
+def _commit(consumer, message):
+    try:
+        consumer.commit(message, asynchronous=False)
+    except KafkaException as error:
+        if error.args[0].code() not in HOST_IS_MOVING:
+            raise
+        return False
+    return True
