@@ -201,10 +201,11 @@ async def hang_up(writer: asyncio.StreamWriter) -> None:
 # --- The network between, and processes ---
 
 
-async def test_a_peer_on_another_continent_can_be_connected_to() -> None:
-    async with listening() as listener, slow_way_to(listener, one_way_s=0.15) as address:
+@pytest.mark.parametrize("one_way_s", [0.15, 1.2], ids=["on another continent", "behind a long backlog"])
+async def test_a_peer_that_is_slow_to_answer_can_be_connected_to(one_way_s: float) -> None:
+    async with listening() as listener, slow_way_to(listener, one_way_s=one_way_s) as address:
         channel = GrpcNetwork().dial(address)
-        assert await channel.call(ASK, BytesValue(value=b"far"), timeout_s=10) == BytesValue(value=b"far")
+        assert await channel.call(ASK, BytesValue(value=b"far"), timeout_s=30) == BytesValue(value=b"far")
         await channel.close()
 
 
