@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from streamkeep_broker.kafka.fetch_state.readers import Reader
 from streamkeep_broker.kafka.records.fetched import SAVED_BYTES, take_rows
+from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.records import TRANSACTIONAL
@@ -41,6 +42,8 @@ class Prepared(NamedTuple):
     next_offset: int
     usual_bytes: int
     """The mean stored size of the batches."""
+    compacted: Extent
+    """The log's `compacted` before the read. Each compaction replaces that object."""
 
 
 class ReadAhead:
@@ -85,6 +88,8 @@ class ReadAhead:
         if prepared is None:
             return None
         self._held.release(len(prepared.batches))
+        if prepared.compacted is not reader.partition.log.compacted:
+            return None
         is_expected = (prepared.expected.offset, prepared.expected.is_committed) == (offset, is_committed)
         return prepared if is_expected and len(prepared.batches) <= max_bytes else None
 
@@ -97,6 +102,7 @@ async def _read(expected: Expected) -> Prepared | None:
     async with read_slots:
         if reader.error is not None:  # A truncation may have begun. `Fetch` checks this again before use.
             return None
+        compacted = reader.partition.log.compacted
         (data, _), aborted = await reader.partition.read(
             offset, max_bytes=max_bytes, end_offset=end_offset, cursor=reader.cursor
         )
@@ -110,5 +116,6 @@ async def _read(expected: Expected) -> Prepared | None:
             pieces.append(batches)
             at, total, next_offset = at + len(batches) + count * SAVED_BYTES, total + count, end
         if count < FRAMES_AT_ONCE:
-            return Prepared(expected, b"".join(pieces), next_offset, at // total) if total else None
+            batches = b"".join(pieces)
+            return Prepared(expected, batches, next_offset, at // total, compacted) if total else None
         await asyncio.sleep(0)
