@@ -43,11 +43,12 @@ def restore_cold_with_the_bucket(drill):
     drill.roll_back(mark)
     ledger.change(later, transaction=None)
     for each in later:
-        is_known = each.topic in ("orders", "invoices") and each.fate is Fate.KEPT
-        if is_known and each.position[0] < mark.facts["partitions", each.topic]:
+        if each.topic in ("orders", "invoices") and each.fate is Fate.KEPT:
             ledger.change([each], fate=Fate.KEPT)
     site.copy(site.servers, folder, site.folder)
     _recover(drill, site, "adopt")
+    if (partitions := ledger.facts["partitions", "orders"]) > mark.facts["partitions", "orders"]:
+        drill.operator.run("topic", "add-partitions", "orders", partitions)
     _set_the_sink_back(drill)
 
 
