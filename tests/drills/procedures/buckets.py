@@ -2,8 +2,10 @@
 
 import shutil
 from contextlib import suppress
+from functools import partial
 
 from tests.drills.manual import BACKUP, TIERING
+from tests.drills.programs import DrillError, wait_for
 from tests.drills.shop import TIERED, TOPICS
 
 
@@ -18,6 +20,17 @@ def move(drill):
     _copy_objects(old, site.bucket)
     drill.operator.run(*drill.manual.command(TIERING, "tier verify"))
     shutil.rmtree(old)
+    wait_for(partial(_is_readable, drill), "the brokers to look for the last objects again", 1)
+
+
+def _is_readable(drill):
+    try:
+        drill.shop.records(drill.shop.live)
+    except DrillError as error:
+        if "is missing from the bucket" not in str(error):
+            raise
+        return False
+    return True
 
 
 def lose_the_bucket(drill):
