@@ -31,6 +31,8 @@ class Entry:
     fate: Fate = Fate.KEPT
     lingers: bool = False
     """The record left its topic while the applications kept their state, so their results may include it."""
+    may_return: bool = False
+    """The record was lost from one bucket. The other cluster may still have it."""
 
 
 @dataclass(frozen=True)
@@ -89,11 +91,12 @@ class Ledger:
 
     def delete(self, topic):
         self.change(self._present(self.of(topic)), fate=Fate.LOST, lingers=True)
+        self.change(self.of(topic), may_return=False)
 
     def give_up(self, topic, partition, offsets):
         """These offsets may be gone, although the applications may have seen them."""
         entries = [each for each in self._present(self.of(topic)) if _lies_in(each, partition, offsets)]
-        self.change(entries, fate=Fate.DOUBTFUL, lingers=True)
+        self.change(entries, fate=Fate.DOUBTFUL, lingers=True, may_return=True)
 
     def excuse(self, application, partition, offsets):
         """The application may skip these orders, or handle them again."""
@@ -111,7 +114,7 @@ class Ledger:
         found = {each.id: each for each in records}
         for each in list(self.entries.values()):
             if each.fate is Fate.DOUBTFUL and each.id in found:
-                self.change([each], fate=Fate.KEPT, lingers=False)
+                self.change([each], fate=Fate.KEPT, lingers=False, may_return=False)
             elif each.fate is Fate.DOUBTFUL:
                 self.change([each], fate=Fate.LOST)
             if each.position is None and each.id in found:

@@ -216,20 +216,21 @@ class Operator:
 
     def protect(self):
         """Run the link until the standby has everything, by a status that is green."""
-        began_s, followed = time.perf_counter(), []
+        began_s, followed, hopeless = time.perf_counter(), [], COPY_AGAIN
         with self.shop.standby.connect() as admin:
             while time.perf_counter() < began_s + PATIENCE_S:
                 if not (self._link and self._link.is_running):
                     self._restart_link(followed)
                 since_s = time.perf_counter()
                 self._link.wait(0.3)
-                if self._await_point(admin, since_s) or self._link.is_running:
+                if self._await_point(admin, since_s, hopeless) or self._link.is_running:
                     answer = self.ask(
                         "mirror", "status", "dr", "--max-lag", PATIENCE_S, site=self.shop.standby
                     )
                     if answer.code == 0 and (answer.json["lag_s"] or 0) < time.perf_counter() - began_s:
                         return
                     self._mend_link(answer, followed)
+                    hopeless = ()  # The status shows a mended topic's old state for a while.
         raise DrillError(f"the link does not catch up: {answer.text or answer.json}")
 
     def _restart_link(self, followed):
@@ -239,15 +240,17 @@ class Operator:
                 raise DrillError(f"the link stops, and no advice helps: {self._link.err[-1_500:]}")
         self._link = self.shop.programs.start("link", STREAMCTL, self.mirror("mirror run"))
 
-    def _await_point(self, admin, since_s):
-        """Wait a few seconds for a restore point from after `since_s`."""
+    def _await_point(self, admin, since_s, hopeless):
+        """Wait a few seconds for a restore point from after `since_s`, or for a `hopeless` state."""
         for _ in range(20):
             try:
-                lag_s = admin.describe_mirror("dr").lag_s
+                status = admin.describe_mirror("dr")
             except StreamkeepError:
-                lag_s = None
-            if lag_s is not None and lag_s < time.perf_counter() - since_s:
+                status = None
+            if status and status.lag_s is not None and status.lag_s < time.perf_counter() - since_s:
                 return True
+            if status and any(each.state in hopeless for each in status.topics):
+                return False
             self._link.wait(0.25)
         return False
 

@@ -66,7 +66,7 @@ def _complaint(entry, record, times, is_mirror):
     if entry is None or entry.fate is Fate.ABORTED:
         return "were never committed"
     # A mirror repeats a deletion a little later.
-    if entry.fate is Fate.LOST and not (is_mirror and entry.lingers):
+    if entry.fate is Fate.LOST and not (is_mirror and entry.lingers) and not entry.may_return:
         return "had been lost or deleted, and are back"
     if times > 1:
         return "are there more than once"

@@ -72,6 +72,14 @@ def test_only_the_offsets_that_were_given_up_may_be_gone():
     assert "are missing" in look(ledger)
 
 
+def test_what_one_bucket_has_lost_may_return_from_the_mirror_unless_it_was_deleted():
+    order = write(ledger := Ledger(), "orders")
+    ledger.give_up("orders", 0, range(2))
+    assert look(ledger) == look(ledger, order) == look(ledger) == ""
+    ledger.delete("orders")
+    assert "are back" in look(ledger, order)
+
+
 def test_compaction_may_remove_all_but_the_latest_record_of_a_key():
     old, new = write(ledger := Ledger(), "customers"), write(ledger, "customers")
     assert look(ledger, new) == ""
