@@ -6,9 +6,12 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Consumer, QueueConsumer
+from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange
+from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, TOPIC_MIRROR
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
 
@@ -66,6 +69,31 @@ async def work(region):
             done += (each.value for each in jobs)
             await (jobs.reject("bad") if done[-1] == b"bad" else jobs.ack())
     return done
+
+
+@pytest.mark.parametrize("cause", ["reset", "truncation"])
+def test_the_link_sets_an_idle_queue_again_that_has_fallen_back_in_the_mirror(cause):
+    @in_two_regions
+    async def story(regions):
+        east, west, config = regions.east, regions.west, regions.config("*")
+        await east.admin.create_topic("jobs", partitions=1)
+        for value in (b"a", b"b", b"c"):
+            await east.write("jobs", [value])
+        assert len(await work(east)) == 3
+        await regions.run_link(config)
+        await regions.sleep(FOLLOWS_S)
+        if cause == "reset":
+            await west.admin.alter_group_offsets("q", {("jobs", 0): 1})
+        else:
+            topic = await west.admin.describe_topic("jobs")
+            change = MirrorChange(topic_id=topic.topic_id, expected_version=topic.mirror.version)
+            change.state, change.link = TOPIC_MIRROR, config.name
+            change.cuts.add(partition=0, offset=1, kind=CUT_DIVERGED)
+            await alter_mirrors(west.client, [change])
+        await regions.sleep(5 * FOLLOWS_S)
+        assert await west.offset("jobs", "q") == 3
+
+    story()
 
 
 async def busy_queue(regions):

@@ -180,7 +180,8 @@ class _Copy:
             validate_only=self.validate_only,
         )
         digest = blake2b(restore.SerializeToString(), digest_size=16).digest()
-        if current and self.restored.get(group.group) == digest:
+        # A truncation of the mirror moves the queue back, also after it was set.
+        if current and self.restored.get(group.group) == digest and not _is_behind(topic, current):
             return
         if (await self._alter(AlterQueueRequest(queue=group.group, restore=restore))).is_kept:
             self.result.kept_queues.append(group.group)
