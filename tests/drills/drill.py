@@ -31,7 +31,7 @@ class Drill:
         self.mistakes = ()
         self._step = "opening"
         self._began_s = time.perf_counter()
-        drawn = self.rng.choice((1, 2, 2, 3))
+        drawn = self.rng.choice((1, 1, 1, 2))  # Several procedures add a broker.
         flags = {"default-tier": "on"} if "`default_tier`" in manual.page(BACKUP) else {}
         self.shop = Shop(home, self.rng, brokers or drawn, flags)
         self.ledger = self.shop.ledger
