@@ -269,7 +269,8 @@ def _check_joinable(old: TopicInfo, live: TopicInfo) -> None:
         raise MirrorOperationError(
             f"topic {old.name} has {len(old.partitions)} partitions in the cluster that would become the "
             f"mirror, but only {len(live.partitions)} in the live one",
-            advice="Add the missing partitions in the live cluster, and try again.",
+            advice="Add the missing partitions in the live cluster with "
+            f"`streamctl topic add-partitions {old.name} {len(old.partitions)}`, and try again.",
         )
 
 
