@@ -134,6 +134,9 @@ class Operator:
             return True
         if self.follow(message, site, followed, words):
             return True
+        if "run this again" in message and "again" not in followed:
+            followed.append("again")
+            return True
         if taken := re.search(
             r"never overwrites a topic, and the cluster has (.+?)(?: and \d+ more|\. |$)", message
         ):
