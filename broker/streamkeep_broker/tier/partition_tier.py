@@ -155,6 +155,12 @@ class PartitionTier:
         return self.remote.pointer
 
     @property
+    def must_mend(self) -> bool:
+        """Whether this replica leads, and has to check or replace the pointer's objects before it uploads."""
+        leading = self.leading()
+        return leading is not None and (not self.is_settled or self.is_moving or leading.is_repairing)
+
+    @property
     def read_problem(self) -> str:
         """The latest error of a reader or of a check that has not been resolved, or ""."""
         return next(reversed(self._damages), "" if self._leading is None else self._leading.missing[0])
@@ -275,7 +281,8 @@ class PartitionTier:
         log, pointer = self.log, self.pointer
         if not self.serves or pointer.released_offset <= log.log_start_offset:
             return
-        if log.is_suspended or self.replica.is_truncating:
+        # Mending may need a released segment, and closes the active one to upload it again.
+        if log.is_suspended or self.replica.is_truncating or self.must_mend:
             return
         # A segment's base offset has a producer snapshot, which an empty follower needs.
         released = min(pointer.released_offset, log.high_watermark)

@@ -72,8 +72,7 @@ class Uploader:
             wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
         if tier.is_held:
             return
-        must_mend = not tier.is_settled or tier.is_moving or leading.is_repairing
-        has_work = must_mend or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
+        has_work = tier.must_mend or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
         if not has_work and tier not in self._busy:
             leading.problem = refusal or (_obstacle(tier) if is_held_up else "")
@@ -292,7 +291,8 @@ class Uploader:
             return plan
         if log.segments[-1].base_offset < offsets.stop and log.begin_segment():
             self.logs.request_flush(log)
-        raise UnavailableError(_obstacle(tier) or f"a segment of {log.name} has yet to be flushed")
+        why = _obstacle(tier) or f"a segment of {log.name} has yet to be flushed"
+        raise UnavailableError(why, advice="The upload is tried again.")
 
     async def _start_over(self, tier: PartitionTier, leading: Leading) -> None:
         """Replace all of the pointer's objects with the leader's log.

@@ -124,7 +124,7 @@ async def newer_disks_keep_what_they_released_when_the_bucket_is_ignored(world):
     await goes_on(world)
 
 
-async def led_by_the_replica_that_has_most(world):
+async def led_by_the_replica_that_has_most(world, *, more_records=1):
     """Upload 100 records. Only the leader keeps those after the first 40, as its segment is longer."""
     await offloaded(world, 40, segment_bytes="1000000")
     await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1h", "local_retention_bytes": "-1"})
@@ -135,7 +135,7 @@ async def led_by_the_replica_that_has_most(world):
     await elect(world, first)
     await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
     assert all(world.log(each, T).begin_segment() for each in (first, second))
-    await world.write(T, 1)
+    await world.write(T, more_records)
     await world.admin.alter_topic_settings(T, set={"local_retention_bytes": "0"})
     await world.until(
         lambda: all(world.log(it, T).log_start_offset == 100 for it in (first, second)), "release"
@@ -268,6 +268,21 @@ async def what_only_the_leader_has_survives_an_election_after_a_repair(world):
     repairing = asyncio.ensure_future(world.repair({FIRST: range(40)}))
     await until_started_over(world)
     await repairing
+    await a_follower_has_every_record(world, follower, 40)
+
+
+async def a_repair_does_not_release_the_segment_that_it_closes_to_upload_it_again(world):
+    await led_by_the_replica_that_has_most(world, more_records=0)
+    world.lose(list(world.entries(T))[-1])
+    require(not await world.repair({}), LISTED, "records on disk were given up")
+    await world.read_all(T)
+
+
+async def a_new_bucket_gets_the_released_segment_that_is_closed_to_upload_it_again(world):
+    _, _, follower = await led_by_the_replica_that_has_most(world, more_records=0)
+    (gone,) = await lose_the_bucket(world)
+    require(gone.offsets == range(40), LISTED, str(gone))
+    await until_started_over(world)
     await a_follower_has_every_record(world, follower, 40)
 
 
@@ -486,6 +501,8 @@ ACCIDENTS = (
     records_that_were_deleted_before_their_upload_hold_up_no_rebuild,
     records_whose_manifest_is_lost_do_not_count_as_deleted_after_a_rebuild,
     what_only_the_leader_has_survives_an_election_after_a_repair,
+    a_repair_does_not_release_the_segment_that_it_closes_to_upload_it_again,
+    a_new_bucket_gets_the_released_segment_that_is_closed_to_upload_it_again,
     a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
     a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,
     a_log_remembers_its_tier_when_the_recovered_metadata_does_not,
