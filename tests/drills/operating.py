@@ -62,8 +62,13 @@ class Operator:
         return [statement for answer in self.answers for statement in answer.statements]
 
     def reported_offsets(self, topic, partition, group=None):
-        """Return the ranges of offsets that the step's commands have reported as lost or repeated."""
-        return [
+        """Return the ranges of offsets that the step's commands have reported as lost or repeated.
+
+        An interrupted command has only printed its plan.
+        """
+        line = rf"(?m)^ *gone: {re.escape(topic)}:{partition} offsets (\d+) to (\d+)$"
+        printed = "\n".join(each.err for each in self.answers if each.json is None and group is None)
+        return [range(int(first), int(last) + 1) for first, last in re.findall(line, printed)] + [
             range(each["start_offset"], each["end_offset"])
             for answer in self.answers
             for each in answer.details

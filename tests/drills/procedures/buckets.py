@@ -47,7 +47,7 @@ def lose_the_bucket(drill):
 
 
 def lose_an_object(drill):
-    """The disks still have the records of `invoices`, but not those of `orders`."""
+    """The disks usually still have the records of `invoices`, but not those of `orders`."""
     topic, operator = drill.rng.choice(("invoices", "orders")), drill.operator
     drill.carry_on()
     uploads = operator.await_uploads([topic])
@@ -62,10 +62,12 @@ def lose_an_object(drill):
 def _give_up_reported(drill, uploads):
     """A loss must be reported, and is possible only where the disks do not keep what has been uploaded."""
     for partition in uploads:
-        if TOPICS[partition.topic].get("local_retention_ms") == TIERED["local_retention_ms"]:
-            for offsets in drill.operator.reported_offsets(partition.topic, partition.partition):
-                uploaded = range(offsets.start, min(offsets.stop, partition.uploaded_end_offset))
-                drill.ledger.give_up(partition.topic, partition.partition, uploaded)
+        is_kept = TOPICS[partition.topic].get("local_retention_ms") != TIERED["local_retention_ms"]
+        end = partition.local_start_offset if is_kept else partition.uploaded_end_offset
+        for offsets in drill.operator.reported_offsets(partition.topic, partition.partition):
+            drill.ledger.give_up(
+                partition.topic, partition.partition, range(offsets.start, min(offsets.stop, end))
+            )
 
 
 def _prove_the_bucket(drill):
