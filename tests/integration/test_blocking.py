@@ -68,6 +68,27 @@ with Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
     assert [record.value for record in cluster.records(topic)] == [b"last"]
 
 
+def test_a_forked_child_does_not_complain_of_the_tasks_that_only_its_parent_can_finish() -> None:
+    program = """
+import asyncio, gc
+from streamkeep.blocking.portal import PORTAL
+
+async def begin():
+    task = asyncio.ensure_future(asyncio.Event().wait())
+    await asyncio.sleep(0)
+    return [task]
+
+tasks = PORTAL.call(begin)
+PORTAL.call(lambda: asyncio.sleep(0))
+if not (child := os.fork()):
+    tasks.clear()
+    gc.collect()
+    os._exit(0)
+print(os.waitpid(child, 0)[1])
+"""
+    assert start(program).communicate(timeout=60) == ("0\n", "")
+
+
 def test_a_forked_child_is_told_at_once_and_its_parent_goes_on(cluster: Cluster) -> None:
     topic = cluster.topic()
     program = """

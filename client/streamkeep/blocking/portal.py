@@ -159,6 +159,8 @@ class Portal:
         if self._loop is None or self.lost:
             return
         self.lost = _FORKED
+        # The loop never runs here. It could only report the parent's tasks, as their copies are collected.
+        self._loop.set_exception_handler(lambda _loop, _context: None)
         for resource in self._resources:
             resource.forget()
         self._resources.clear()
