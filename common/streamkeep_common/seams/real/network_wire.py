@@ -35,7 +35,7 @@ CLIENT_OPTIONS: Final[Options] = (
     # The default backoff (1 s growing to 120 s) would make failover far too slow.
     ("grpc.initial_reconnect_backoff_ms", 50),
     # Despite its name, this is the timeout of one connection attempt, with its TLS handshake. If all clients
-    # reconnect at once and give up before their turn, a server does nothing but abandoned handshakes.
+    # reconnect concurrently and give up before their turn, a server does nothing but abandoned handshakes.
     ("grpc.min_reconnect_backoff_ms", 5_000),
     ("grpc.max_reconnect_backoff_ms", 200),
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
