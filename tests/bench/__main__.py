@@ -2,7 +2,7 @@
 
 Three nodes of each with three replicas, or one node of each. Both systems run at once and idle in turn;
 rounds are interleaved (Kafka, Streamkeep, Kafka, ...), the first round of each warms caches and the JVM's
-compiler and is dropped, and the best of the others counts, for both alike. Durability differs in Kafka's
+compiler and is dropped, and the median of the others counts, for both alike. Durability differs in Kafka's
 favour: its acknowledgement means the page caches of all replicas in sync, ours their disks.
 """
 

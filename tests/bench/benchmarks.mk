@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-lockstep bench-flushes bench-mirror bench-scale bench-registry bench-tier
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-lockstep bench-flushes bench-mirror bench-scale bench-registry bench-tier
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -14,6 +14,9 @@ bench-kafka-protocol: setup ## Kafka's clients, beside Kafka and the last releas
 # PEERS is release, kafka or none; by default both. A short run: RATES=500,2000 DURATION=5 WARM_UP=20.
 bench-fleet: setup ## Many small producers beside the last release and Kafka (RATES, DURATION, PEERS, WARM_UP)
 	$(BIN)/python -m tests.bench.fleet $(if $(RATES),--rates $(RATES)) $(if $(DURATION),--seconds $(DURATION)) $(if $(PEERS),--peers $(PEERS)) $(if $(WARM_UP),--kafka-warm-up $(WARM_UP))
+
+bench-bulk: setup ## The SDK's bulk rates beside the last release (ROUNDS, PEERS=none)
+	$(BIN)/python -m tests.bench.bulk $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-lockstep: setup ## The brokers' CPU time per round and per batch, beside the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lockstep $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))

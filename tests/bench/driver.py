@@ -15,10 +15,23 @@ DRIVERS = Path(__file__).resolve().parent / "drivers"
 class Driver:
     """It keeps its clients' code warm from one command to the next."""
 
-    def __init__(self, python: Path, script: str, bootstrap: str, **settings: int) -> None:
+    def __init__(
+        self,
+        python: Path,
+        script: str,
+        bootstrap: str,
+        variables: Mapping[str, str] | None = None,
+        **settings: int,
+    ) -> None:
         self._settings = settings
         command = [str(python), str(DRIVERS / script), bootstrap]
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env={**os.environ, **(variables or {})},
+        )
 
     def run(self, **command: Any) -> Mapping[str, float]:
         """`seconds` of what moves records; `p50` and `p99`, in ms, of what measures latencies."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,8 +21,8 @@ class Figures:
     def add(self, name: str, figure: float) -> None:
         self.values.setdefault(name, []).append(figure)
 
-    def best(self, name: str, *, lower: bool = False) -> float:
-        return min(self.values[name]) if lower else max(self.values[name])
+    def median(self, name: str) -> float:
+        return statistics.median(self.values[name])
 
     def spread(self, name: str) -> float:
         """Least over greatest: 1 is a quiet machine."""
@@ -81,23 +82,23 @@ LATENCY_TOPICS: Mapping[str, Mapping[str, str]] = {
 
 
 def report(nodes: int, theirs: Figures, mine: Figures, *, disk_mb_s: float) -> None:
-    """Print the tables: the best of each figure's rounds. `disk_mb_s` is what the disk flushes for each
+    """Print the tables: the median of each figure's rounds. `disk_mb_s` is what the disk flushes for each
     replica; where a rate is near that pace, it is the disk that is measured."""
     print(f"{'':26}{'Streamkeep':>14}{'Kafka':>14}{'ratio':>8}   spread (ours, Kafka's)")
     for rate in RATES[nodes]:
         for partitions, size in SHAPES:
             name = f"{rate.ours} {size} B, {partitions}p"
             ours, other = f"{rate.ours}/{partitions}/{size}", f"{rate.theirs}/{partitions}/{size}"
-            figures = mine.best(ours), theirs.best(other)
+            figures = mine.median(ours), theirs.median(other)
             remarks = f"{mine.spread(ours):.2f}, {theirs.spread(other):.2f}"
             if rate.operation == "produce":
                 remarks += f"   {figures[0] * size / 1e6 / disk_mb_s:>4.0%} of the disk's pace"
             print(f"{name:26}{figures[0]:>12,.0f}/s{figures[1]:>12,.0f}/s{_ratio(*figures)}   {remarks}")
     for latency in LATENCIES:
-        figures = mine.best(latency.ours, lower=True), theirs.best(latency.theirs, lower=True)
+        figures = mine.median(latency.ours), theirs.median(latency.theirs)
         remarks = f"{mine.spread(latency.ours):.2f}, {theirs.spread(latency.theirs):.2f}"
         print(f"{latency.ours:26}{figures[0]:>11.2f} ms{figures[1]:>11.2f} ms{_ratio(*figures)}   {remarks}")
-    print(f"64 callers, one 100 B record each: {mine.best('callers'):,.0f} acks/s")
+    print(f"64 callers, one 100 B record each: {mine.median('callers'):,.0f} acks/s")
 
 
 def resident_mib(pids: list[int]) -> float:

@@ -57,14 +57,14 @@ def report(mine, theirs):
         f"{f'{SIZE} B, 1 partition':36}{'Streamkeep':>14}{'Kafka':>14}{'ratio':>8}   spread (ours, Kafka's)"
     )
     for name, title in RATES.items():
-        ours, other = mine.best(name), theirs.best(name)
+        ours, other = mine.median(name), theirs.median(name)
         spread = f"{mine.spread(name):.2f}, {theirs.spread(name):.2f}"
         print(f"{title:36}{ours:>12,.0f}/s{other:>12,.0f}/s{ours / other:>7.2f}x   {spread}")
     for name in ("commit p50", "commit p99", "transaction p50", "transaction p99"):
-        ours, other = mine.best(name, lower=True), theirs.best(name, lower=True)
+        ours, other = mine.median(name), theirs.median(name)
         print(f"{f'one record: {name}':36}{ours:>11.2f} ms{other:>11.2f} ms{ours / other:>7.2f}x")
     for part, whole in SHARES:
-        ours, other = (each.best(part) / each.best(whole) for each in (mine, theirs))
+        ours, other = (each.median(part) / each.median(whole) for each in (mine, theirs))
         print(f"{f'{part} / {whole}':36}{ours:>13.2f}x{other:>13.2f}x")
 
 
