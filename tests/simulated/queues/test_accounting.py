@@ -436,3 +436,32 @@ def test_a_state_that_no_queue_could_have_is_not_restored():
         assert (await world.admin.describe_queue("q")).acknowledged == 0
 
     on_cluster(story)
+
+
+@pytest.mark.parametrize("waits_for", ["a worker", "its retry", "its delay"])
+def test_a_job_that_compaction_removes_while_it_waits_is_not_delivered_from_the_cache(waits_for):
+    async def story(world):
+        await world.send([b"deleted"], keys=[b"gone"])
+        delay_ms = 200_000 if waits_for == "its delay" else None
+        await world.admin.create_queue("q", "t", delay_ms=delay_ms)
+        if waits_for != "a worker":
+            async with world.consumer(delay_ms=delay_ms) as queue:
+                for job in await queue.take(1, timeout_ms=2_000):
+                    await job.retry(after_ms=200_000)
+        await asyncio.sleep(2)
+        await world.send([None, b"last"], keys=[b"gone", b"last"])
+        await asyncio.sleep(210)
+        assert [record.value for record in await world.read("t")] == [b"last"]
+        assert (await world.admin.describe_queue("q")).oldest.timestamp_ms
+
+        values = []
+        async with world.consumer(delay_ms=delay_ms) as queue:
+            while jobs := await queue.take(10, timeout_ms=2_000):
+                values += [job.value for job in jobs]
+                await jobs.ack()
+        assert values == [b"last"]
+        info = await world.drained()
+        assert (info.acknowledged, info.superseded) == (1, 2)
+
+    settings = {"cleanup_policy": "compact", "max_compaction_lag_ms": "5s", "delete_retention_ms": "10s"}
+    on_cluster(story, settings=settings)

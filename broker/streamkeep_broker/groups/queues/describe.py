@@ -90,7 +90,7 @@ def _describe_record(queue: HostedQueue, partition: int, offset: int) -> Unfinis
     background, so that a later description has one.
     """
     record = UnfinishedRecord(partition=partition, offset=offset)
-    frame = queue.reader.old_frame(partition, offset)
+    frame = queue.reader.old_frame(partition, offset, allows_stale=True)
     if frame is not None and (index := bisect_left(frame.offsets, offset)) < len(frame.offsets):
         record.timestamp_ms = frame.timestamps_ms[index]
     if (each := queue.state.at(partition, offset)) is not None:

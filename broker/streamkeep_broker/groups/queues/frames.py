@@ -113,6 +113,8 @@ class Frame:
         self.memory_bytes = _FRAME_OVERHEAD_BYTES + self.size_bytes
         self.is_data = not (is_hidden or batch.attributes & CONTROL)
         """Whether its offsets stand for jobs, even if compaction has removed them."""
+        self.is_stale = False
+        """Whether compaction may have changed the batch since it was fetched."""
         self._count = 0 if is_hidden else batch.record_count
         self._codec = codec_of(batch.attributes)
         self._data = batch_to_frame(batch) if self._count else b""  # Keeping `batch` would pin its response.
@@ -277,6 +279,10 @@ class CachedFrames:
         for base in self._bases[:count]:
             self._cache.forget(self._frames.pop(base))
         del self._bases[:count]
+
+    def mark_stale(self) -> None:
+        for frame in self._frames.values():
+            frame.is_stale = True
 
     def clear(self) -> None:
         for frame in self._frames.values():

@@ -39,6 +39,7 @@ from streamkeep_common.queues import (
     pack_ranges,
     unpack_ranges,
 )
+from streamkeep_common.settings import TopicSettings
 from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord, QueueSlot
 from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, LeaveGroup, MemberResponse
@@ -46,6 +47,8 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
 from streamkeep_proto.v1.queues_pb2 import QueueChange, QueueRequest, Settlement
 
 COMMIT_INTERVAL_S = 1.0
+MAX_FRESH_S = 60.0
+"""How long a cached batch of a compacted topic is used at most, before it is fetched again."""
 WRITE_RETRY_S = 0.1
 RESPONSE_BYTES = 4 * MIB
 
@@ -95,7 +98,7 @@ class HostedQueue:
         self._environment = environment
         self._cache = cache
         self._woken = AutoResetEvent()
-        self._commit_due_s = 0.0
+        self._commit_due_s = self._stale_at_s = 0.0
         self._was_at_limit = False
         self._finished_count = 0
         self._exported: tuple[object, tuple[QueueChange, bool]] | None = None
@@ -348,6 +351,22 @@ class HostedQueue:
         if (now_s := self._environment.clock.monotonic()) >= self._commit_due_s:
             self._commit_due_s = now_s + COMMIT_INTERVAL_S
             self._commit_offsets()
+        if now_s >= self._stale_at_s:
+            self._stale_at_s = now_s + self._mark_compacted_stale()
+
+    def _mark_compacted_stale(self) -> float:
+        """Have the cached batches of compacted topics fetched again. Return the seconds until the next call.
+
+        A batch that stayed cached could outlive the tombstones of its records, and bring deleted values back.
+        """
+        fresh_s = MAX_FRESH_S
+        for topic in (self.topic, self.dead_letter_topic):
+            if topic is not None and (settings := TopicSettings.of(topic.settings)).compacts:
+                fresh_s = min(fresh_s, settings.delete_retention_ms / 1000 / 10)
+                for source in self.reader.sources.values():
+                    if source.topic_id == topic.topic_id:
+                        source.cached.mark_stale()
+        return fresh_s
 
     def _commit_offsets(self) -> None:
         """Commit each partition's lowest unfinished offset for the group, so that tools can measure lag."""

@@ -185,10 +185,10 @@ class TopicReader:
             self._with_new_frames.pop(partition, None)
         return self.old_frame(partition, offset) if source.ahead else None
 
-    def old_frame(self, partition: int, offset: int) -> Frame | None:
+    def old_frame(self, partition: int, offset: int, *, allows_stale: bool = False) -> Frame | None:
         if (source := self.sources.get(partition)) is None:
             return None
-        if (found := source.cached.find(offset)) is not None:
+        if (found := source.cached.find(offset)) is not None and (allows_stale or not found.is_stale):
             return found
         is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
         may_start = source.refetch is None and len(self._refetching) < MAX_REFETCHES and not self._is_retrying
