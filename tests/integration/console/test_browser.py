@@ -255,6 +255,19 @@ def test_a_failed_form_keeps_its_text_and_deleting_asks_for_the_name(page):
     expect(page.locator("main")).to_contain_text("Deleted topic new.")
 
 
+def test_a_page_whose_topic_is_gone_is_reloaded_only_after_its_dialog_has_closed(page, cluster):
+    page.goto(f"/topics/{(topic := cluster.topic())}/settings")
+    page.get_by_role("button", name="Delete topic").click()
+    (field := page.locator("dialog[open] [name=confirm]")).fill(topic)
+    with blocking.Admin(cluster.bootstrap) as admin:
+        admin.delete_topic(topic)
+    for _ in range(2):
+        page.wait_for_event("response", lambda response: "hx-refresh" in response.headers)
+    expect(field).to_have_value(topic)
+    page.keyboard.press("Escape")
+    expect(page.locator("main")).to_contain_text("does not exist")
+
+
 def test_a_query_can_be_cancelled_and_the_next_one_keeps_digits_and_markup(page, running):
     page.goto(f"/sql?q={quote('select sum(hash(range)) from range(10000000000000)')}")
     page.get_by_role("button", name="Run").click()

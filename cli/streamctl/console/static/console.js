@@ -33,6 +33,8 @@ document.addEventListener("htmx:before:response", (event) => {
     else response.raw.text().then((text) => showFailure(event.detail.ctx.target, text.slice(0, 200)));
     return;
   }
+  // A reload would discard the form, or overtake its outcome if it has just deleted what the page shows.
+  if (sourceElement === live && response.headers.has("hx-refresh") && $("dialog[open]")) event.preventDefault();
   refreshedAt = Date.now();
   $("#disconnected").hidden = true;
 });
