@@ -5,6 +5,8 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep.mirror.copying import copier
+from streamkeep.mirror.logs.diverged import LogReader
+from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, move_from_kafka
@@ -55,5 +57,29 @@ def test_deleted_records_stay_deleted_if_the_power_fails_just_after_a_promotion(
         for broker_id in cluster.brokers:
             await cluster.start_broker(broker_id)
         assert await regions.west.values("t") == [[b"kept"], [b"old"]]
+
+    in_two_regions(story)()
+
+
+@pytest.mark.parametrize("operation", [failback, switchover])
+def test_a_demotion_succeeds_if_retention_deletes_a_record_that_it_was_about_to_read(operation):
+    async def story(regions):
+        east, west, read = regions.east, regions.west, LogReader.frames
+        config, link = await mirrored(regions)
+        if operation is failback:
+            await regions.stop_link(link)
+            await regions.operate(fail_over, config)
+
+        async def delete_and_read(logs, partition, start_offset, end_offset):
+            if start_offset < end_offset and await west.state("t") == "writable":
+                (await west.admin.delete_records({partition: end_offset})).values_or_raise()
+            async for each in read(logs, partition, start_offset, end_offset):
+                yield each
+
+        with patch.object(LogReader, "frames", delete_and_read):
+            await regions.operate(operation, config)
+        await west.write("t", [b"new"])
+        await regions.run_link(config.reversed())
+        assert await east.values("t") == await west.values("t") == [[b"new"], []]
 
     in_two_regions(story)()

@@ -54,7 +54,8 @@ from streamkeep.mirror.progress.state import ACLS, COMPARISON, SEED, USED, LinkS
 from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError, UnknownGroupError
+from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
+from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorBranch
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch, StoredComparison
@@ -98,7 +99,12 @@ async def failback(
             await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
         return report
 
-    return await with_retries(source, attempt)
+    return await with_retries(source, attempt, needs_new_plan)
+
+
+def needs_new_plan(error: BaseException) -> bool:
+    """Return whether to start a demotion again. Retention can delete records that it has planned to read."""
+    return is_retriable(error) or isinstance(error, OffsetOutOfRangeError)
 
 
 async def _keep_source(
