@@ -2,7 +2,7 @@
 
 One Python process works through a backlog of 100-byte jobs with an empty handler, and acknowledges each job
 separately, without waiting for the confirmation. Every worker prefetches up to 5,000 jobs. Each system runs
-alone, and its best round counts; the first round warms it up.
+alone, and its median round counts.
 
 A second comparison runs the empty handler in two child processes, beside Celery's prefork pool on RabbitMQ.
 The last release runs the same rounds with its own servers and SDK.
@@ -26,6 +26,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
+from statistics import median_low
 
 from streamkeep import Client, QueueConsumer
 from tests.acceptance.queues import Stage, numbered
@@ -186,7 +187,7 @@ async def streamkeep(folder, jobs, rounds):
         few = jobs // RABBITMQ_SHARE
         in_children = [await processes_round(stage(f"children-{n}"), few) for n in range(rounds)]
         pauses_s = await pause_after_worker_kill(stage("worker")), await pause_after_host_kill(stage("host"))
-    return max(plain), max(ordered), max(in_children), pauses_s
+    return median_low(plain), median_low(ordered), median_low(in_children), pauses_s
 
 
 # --- the peers ---
@@ -255,8 +256,8 @@ async def celery_round(folder, url, name, jobs):
             return await polled_rate(count_left)
 
 
-async def best_of(run_round, address, jobs, rounds):
-    return max([await run_round(address, f"jobs{number}", jobs) for number in range(rounds)])
+async def median_of(run_round, address, jobs, rounds):
+    return median_low([await run_round(address, f"jobs{number}", jobs) for number in range(rounds)])
 
 
 def show(name, result):
@@ -296,11 +297,11 @@ async def compare(folder, options):
         install()
         jobs, rounds = options.jobs, options.rounds
         with nats_cluster(folder) as url:
-            nats = show("NATS JetStream", await best_of(nats_round, url, jobs, rounds))
+            nats = show("NATS JetStream", await median_of(nats_round, url, jobs, rounds))
         with rabbitmq_cluster(folder) as urls:
-            result = await best_of(rabbitmq_round, urls, jobs // RABBITMQ_SHARE, rounds)
+            result = await median_of(rabbitmq_round, urls, jobs // RABBITMQ_SHARE, rounds)
             rabbitmq = show("RabbitMQ quorum queue", result)
-            celery = await best_of(partial(celery_round, folder), urls[0], jobs // RABBITMQ_SHARE, rounds)
+            celery = await median_of(partial(celery_round, folder), urls[0], jobs // RABBITMQ_SHARE, rounds)
             print(f"{'Celery, prefork':<24}{celery:>10,.0f} jobs/s", flush=True)
         print(f"processes: {in_children / celery:.1f} times Celery {against(in_children >= 5 * celery, 5)}")
         for name, rate, target in zip(("unordered", "key order"), rates, (5, 2), strict=True):

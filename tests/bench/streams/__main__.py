@@ -2,7 +2,7 @@
 
 The job decodes flights from JSON, keeps those more than 15 minutes late, and counts them by carrier and hour.
 The records are keyed by carrier, in one partition. Each measurement is a process of its own, rounds are
-interleaved, and the best counts. The brokers' processor time is counted for nobody. The last release's
+interleaved, and the median counts. The brokers' processor time is counted for nobody. The last release's
 SDK runs the same modes against the same brokers.
 """
 
@@ -13,6 +13,7 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
+from statistics import median
 
 from streamkeep.testing import Cluster
 from tests.bench.peers.kafka import Kafka
@@ -82,18 +83,19 @@ def drive(command, mode):
 
 
 def measure(drivers, rounds, windows):
-    best = dict.fromkeys(drivers, 0)
+    rates = {mode: [] for mode in drivers}
     for _ in range(rounds):
         for mode, command in drivers.items():
             figures = drive(command, mode)
             print(f"  {mode}: {figures}", file=sys.stderr)
             assert figures.get("windows", windows) == windows, f"{mode} has a wrong result: {figures}"
-            best[mode] = max(best[mode], figures["rate"])
-    for mode, rate in best.items():
+            rates[mode].append(figures["rate"])
+    medians = {mode: median(each) for mode, each in rates.items()}
+    for mode, rate in medians.items():
         print(f"{mode:32} {rate:12,.0f} records a CPU second")
     for one, other in (*RATIOS, *((mode, f"{RELEASE} {mode}") for mode in OURS)):
-        if other in best:
-            print(f"{one} / {other}: {best[one] / best[other]:.2f}")
+        if other in medians:
+            print(f"{one} / {other}: {medians[one] / medians[other]:.2f}")
 
 
 def main():
