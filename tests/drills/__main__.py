@@ -24,16 +24,17 @@ SETS = {"alone": walks.alone, "careless": walks.careless, "pairs": walks.pairs}
 
 def parse():
     parser = argparse.ArgumentParser(prog="python -m tests.drills", description=__doc__)
-    parser.add_argument("--only", choices=SETS, help="one set of walks instead of all")
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--only", choices=SETS, help="one set of walks instead of all")
+    choice.add_argument("--steps", help="one walk instead, such as failover+partitions,rebuild")
     parser.add_argument("--part", default="1/1", help="a share of the walks, such as 2/8")
-    parser.add_argument("--steps", help="one walk instead, such as failover+partitions,rebuild")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--brokers", type=int, choices=range(1, 6), help="instead of the seed's choice")
     parser.add_argument("--list", action="store_true", help="only print the walks")
     options = parser.parse_args()
     try:
         if options.steps:
-            return options, [walks.parse(options.steps, options.seed, MISTAKES)]
+            return options, walks.part([walks.parse(options.steps, options.seed, MISTAKES)], options.part)
         sets = [SETS[options.only]] if options.only else SETS.values()
         return options, walks.part(
             [walk for each in sets for walk in each(options.seed, MISTAKES)], options.part
@@ -45,7 +46,11 @@ def parse():
 def passes(walk, manual, brokers):
     home, began_s = Path(tempfile.mkdtemp(prefix="drill-")), time.perf_counter()
     drill = Drill(walk, home, manual, brokers)
-    drill.run()
+    try:
+        drill.run()
+    except KeyboardInterrupt:
+        print(f"interrupted {walk}\n  The transcript, logs and data are in {home}", flush=True)
+        raise
     verdict = "FAILED" if drill.failures else "passed"
     chosen = f" BROKERS={brokers}" if brokers else ""
     print(f"{verdict} {walk}{chosen} ({time.perf_counter() - began_s:.0f} s)", flush=True)

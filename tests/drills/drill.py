@@ -72,7 +72,7 @@ class Drill:
         self.shop.till.trade(self.shop.live)
 
     def mark(self):
-        return self.ledger.mark(self.shop.handled("stored"))
+        return self.ledger.mark(self.shop.handled("stored"), self.shop.handled("begun"))
 
     def roll_back(self, mark, topic=None):
         self.ledger.roll_back(mark, self.shop.handled("begun"), topic)

@@ -33,6 +33,11 @@ class Entry:
     """The record left its topic while the applications kept their state, so their results may include it."""
     may_return: bool = False
     """The record was lost from one bucket. The other cluster may still have it."""
+    timestamp_ms: int = 0
+
+    @property
+    def headers(self):
+        return [("entry", b"%d" % self.id), ("day", b"%d" % self.day)]
 
 
 @dataclass(frozen=True)
@@ -42,17 +47,20 @@ class Mark:
     entries: dict
     facts: dict
     handled: Counter
+    begun: Counter
 
 
 class Ledger:
     """`facts` maps ("setting", TOPIC, NAME), ("partitions", TOPIC), ("acl", RULE) and ("schema", ID) to their
-    values. `repeats` counts how often an application may handle an order again, by (APPLICATION, ID)."""
+    values. `repeats` counts how often an application may handle an order again, by (APPLICATION, ID), and
+    `owed` how often it must have handled it, where that is more than once."""
 
     def __init__(self):
         self.entries = {}
         self.facts = {}
         self.alternatives = defaultdict(set)
         self.repeats = Counter()
+        self.owed = {}
         self.skips = set()
         self.held = set()
 
@@ -63,9 +71,10 @@ class Ledger:
         for each in list(entries):
             self.entries[each.id] = replace(self.entries[each.id], **fields)
 
-    def mark(self, handled):
-        """`handled` counts the orders whose handling the cluster has stored."""
-        return Mark(dict(self.entries), dict(self.facts), Counter(handled))
+    def mark(self, handled, begun=None):
+        """`handled` counts the orders whose handling the cluster has stored, and `begun` those for which it
+        may have."""
+        return Mark(dict(self.entries), dict(self.facts), Counter(handled), Counter(begun or handled))
 
     def roll_back(self, mark, handled, topic=None):
         """The cluster, or one topic, returns to the mark or a little later: what it had then must be there,
@@ -77,6 +86,7 @@ class Ledger:
                 self.change([each], fate=Fate.DOUBTFUL, lingers=topic is not None)
         if topic in (None, "orders"):
             self.repeats += handled - mark.handled
+            self.owed |= {case: times + 1 for case, times in handled.items() if not mark.begun[case]}
         self.roll_back_facts(mark, topic)
 
     def roll_back_facts(self, mark, topic=None):

@@ -22,6 +22,7 @@ HANDLE_DATA = {"backup", "broker", "cluster", "coordinator", "log", "mirror", "p
 _FENCED = re.compile(r"^ *```\w*[^\n]*\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _QUOTED = re.compile(r"`(streamctl [^`]+)`")
 _UNQUOTED = re.compile(r"(?:^ *|: |/)(streamctl [^`#\n]+)", re.MULTILINE)
+_ANYWHERE = re.compile(r"\bstreamctl(?: --?[\w-]+(?:[ =]\S+)?)*\s+([a-z]+)\s+([a-z][a-z-]*)")
 _TITLE = re.compile(r"^#+ (.+)$|(?<=\n\n)\*\*([^*.]+)\*\*(?=:| is )", re.MULTILINE)
 _PLACEHOLDER = re.compile(r"[A-Z][A-Z:-]*(\.\.\.)?|\.\.\.")
 
@@ -71,7 +72,7 @@ def procedures_in(page):
     return {
         title
         for title, text in sections_in(page)
-        for words in commands_in(text)
+        for words in _ANYWHERE.findall(text)
         if changes_something(words) and words[0] in HANDLE_DATA
     }
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from tests.drills.ledger import ANYTHING, Fate
 
 COMPACTED = "customers"
+CONTENT = ("topic", "key", "value", "timestamp_ms", "headers")
 
 
 class Record(NamedTuple):
@@ -16,6 +17,8 @@ class Record(NamedTuple):
     position: tuple[int, int]
     key: bytes | None
     value: bytes | None
+    timestamp_ms: int
+    headers: list
 
 
 @dataclass
@@ -70,7 +73,7 @@ def _complaint(entry, record, times, is_mirror):
         return "had been lost or deleted, and are back"
     if times > 1:
         return "are there more than once"
-    if (entry.topic, entry.key, entry.value) != (record.topic, record.key, record.value):
+    if any(getattr(entry, each) != getattr(record, each) for each in CONTENT):
         return "have changed"
     if entry.position not in (None, record.position):
         return "are at other offsets"
@@ -140,6 +143,8 @@ def effects(ledger, results, billed_before_day):
         ):
             case = (application, order.id)
             least = int(order.fate is Fate.KEPT and case not in ledger.skips)
+            if name in ("the queue", "the group"):  # The others' results show the work only once.
+                least *= ledger.owed.get(case, 1)
             # An application that was stopped between an effect and its commit repeats the effect.
             most = 1 + ledger.repeats[case] + results.begun[case] - results.stored[case]
             if application == "billing" and order.day >= billed_before_day:
@@ -176,7 +181,7 @@ def _is_told(fact, told):
         case ("partitions", topic):
             words = {topic, "partitions"}
         case ("acl", rule):
-            words = {rule.principal, rule.name or "cluster"}
+            words = {str(rule)}
         case _:
             return False
     return any(all(_names(statement, word) for word in words) for statement in told)

@@ -139,7 +139,15 @@ class Shop:
 
     def records(self, site, topics=tuple(TOPICS)):
         return [
-            Record(_entry_id(each), each.topic, (each.partition, each.offset), each.key, each.value)
+            Record(
+                _entry_id(each),
+                each.topic,
+                (each.partition, each.offset),
+                each.key,
+                each.value,
+                each.timestamp_ms,
+                list(each.headers),
+            )
             for each in self.read(site, topics)
         ]
 

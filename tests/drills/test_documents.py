@@ -1,5 +1,7 @@
 """Every documented procedure that moves or recovers data has a drill."""
 
+import pytest
+
 from tests.drills.manual import DISASTER, RUNBOOK, UPGRADING, advice_in, procedures_in, sections_in
 from tests.drills.procedures import MIRRORING, PROCEDURES
 from tests.support.documents import PAGES, ROOT
@@ -24,6 +26,7 @@ NEED_NO_DRILL = {
     ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
     ("docs/operations/sizing.md", "CPU"): "refers to the rebalance",
     ("docs/operations/sizing.md", "Machines with many cores"): "refers to the drain and the rebalance",
+    ("docs/operations/systemd.md", "2. Write the settings and the units"): "only starts servers",
     ("docs/operations/systemd.md", "More cores"): "refers to the rebalance",
 }
 DRILLED = {
@@ -52,6 +55,13 @@ def test_a_section_with_a_new_command_counts_as_a_procedure():
         "**Freezing a broker**: use `streamctl broker freeze ID`.\n"
     )
     assert procedures_in(page) == {"Melt", "Freezing a broker"}
+
+
+@pytest.mark.parametrize(
+    "prefix", ["$ streamctl", "kubectl exec pod -- streamctl", "streamctl --context west"]
+)
+def test_a_command_counts_however_it_is_started(prefix):
+    assert procedures_in(f"# Melt\n\n```sh\n{prefix} tier melt\n```\n") == {"Melt"}
 
 
 def test_advice_is_a_command_that_changes_something_and_has_no_placeholder():

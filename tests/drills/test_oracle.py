@@ -15,7 +15,7 @@ NOTHING = Counter()
 def write(ledger, topic, day=1, customer=0, **fields):
     number = len(ledger.entries) + 1
     ledger.entries[number] = Entry(number, day, topic, customer, b"key", b"value", (0, number), **fields)
-    return Record(number, topic, (0, number), b"key", b"value")
+    return Record(number, topic, (0, number), b"key", b"value", 0, ledger.entries[number].headers)
 
 
 def look(ledger, *found, now_ms=0):
@@ -34,6 +34,8 @@ def test_an_acknowledged_record_must_be_there_once_and_unchanged():
     assert "are missing" in look(ledger)
     assert "more than once" in look(ledger, record, record)
     assert "have changed" in look(ledger, record._replace(value=b"other"))
+    assert "have changed" in look(ledger, record._replace(timestamp_ms=1))
+    assert "have changed" in look(ledger, record._replace(headers=record.headers[:1]))
     assert "other offsets" in look(ledger, record._replace(position=(0, 9)))
     assert "never committed" in look(ledger, record, write(ledger, "orders", fate=Fate.ABORTED))
 
@@ -125,19 +127,23 @@ def test_an_invoice_is_joined_with_the_latest_name(rows, complaint):
     assert complaint in found and bool(found) == bool(complaint)
 
 
-def test_only_work_after_the_mark_may_be_repeated_and_never_by_the_sink():
+def test_exactly_the_work_after_the_mark_is_done_again_and_never_by_the_sink():
     ledger = Ledger()
     write(ledger, "orders"), write(ledger, "orders")
     once = Counter((name, number) for name in ("shipping", "billing") for number in (1, 2))
 
-    def differences(again=(), rows=(1, 2)):
-        handled = once + Counter(again)
+    undone = once - Counter([("shipping", 1)])
+
+    def differences(again=(), rows=(1, 2), omitted=()):
+        handled = once + undone + Counter(again) - Counter(omitted)
         return "".join(oracle.effects(ledger, results(begun=handled, stored=handled, rows=Counter(rows)), 2))
 
     ledger.roll_back(ledger.mark(Counter([("shipping", 1)])), once)
-    assert differences([("shipping", 2)]) == ""
+    assert differences() == ""
+    assert "the queue has skipped" in differences(omitted=[("shipping", 2)])
+    assert "the group has skipped" in differences(omitted=[("billing", 1)])
     assert "the queue has repeated" in differences([("shipping", 1)])
-    assert "the queue has repeated" in differences([("shipping", 2)] * 2)
+    assert "the queue has repeated" in differences([("shipping", 2)])
     assert "the sink has repeated" in differences(rows=(1, 2, 2))
     assert "the sink has skipped" in differences(rows=(1,))
 
@@ -156,6 +162,18 @@ def test_a_changed_setting_must_be_reported_with_its_name_and_topic(told, is_exc
     (ledger := Ledger()).facts["setting", "orders", "tier"] = "on"
     found = {("setting", "orders", "tier"): "off"}
     assert (not list(oracle.facts(ledger, found, [told], ["setting"]))) == is_excused
+
+
+def test_a_warning_excuses_only_the_rule_that_it_names():
+    rule = Acl("User:shop", "all", "group", "tally")
+    (ledger := Ledger()).facts["acl", rule] = "granted"
+    assert not list(oracle.facts(ledger, {}, [f"not copied: {rule}"], ["acl"]))
+    for other in (
+        rule._replace(resource_type="topic"),
+        rule._replace(name="tally-"),
+        rule._replace(prefix=True),
+    ):
+        assert list(oracle.facts(ledger, {}, [f"not copied: {other}"], ["acl"]))
 
 
 def test_a_rule_that_appears_is_a_difference():

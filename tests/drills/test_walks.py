@@ -34,6 +34,11 @@ def test_a_part_that_does_not_exist_is_refused(text):
         walks.part([], text)
 
 
+def test_an_empty_part_is_refused():
+    with pytest.raises(ValueError, match="is empty"):
+        walks.part(walks.alone(1, MISTAKES), "99/99")
+
+
 @pytest.mark.parametrize("text", ["restore,melt", "rebuild+interrupted"])
 def test_an_unknown_step_is_refused_with_the_choices(text):
     with pytest.raises(ValueError, match="choose from"):

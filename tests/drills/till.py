@@ -74,11 +74,10 @@ class Till:
             partitions = len(producer.list_topics(topic, PATIENCE_S).topics[topic].partitions) or 1
             for number in range(records):
                 entry = self._enter(topic)
-                written_ms = entry.expires_ms - RECEIPT_RETENTION_MS if entry.expires_ms else now_ms()
-                where = {"partition": number % partitions, "timestamp": written_ms}
+                where = {"partition": number % partitions, "timestamp": entry.timestamp_ms}
                 note = partial(self._note_delivery, entry, errors)
                 producer.produce(
-                    topic, entry.value, entry.key, headers=_headers(entry), on_delivery=note, **where
+                    topic, entry.value, entry.key, headers=entry.headers, on_delivery=note, **where
                 )
         producer.flush()
         if errors:
@@ -95,7 +94,10 @@ class Till:
         entries = [self._enter(topic, number) for topic in ("customers", "invoices", "invoices", "customers")]
         transaction = producer.begin_transaction()
         deliveries = [
-            transaction.send(each.topic, each.value, key=each.key, headers=_headers(each)) for each in entries
+            transaction.send(
+                each.topic, each.value, key=each.key, headers=each.headers, timestamp_ms=each.timestamp_ms
+            )
+            for each in entries
         ]
         stored = [each.result() for each in deliveries]
         if outcome is Fate.ABORTED:
@@ -107,9 +109,17 @@ class Till:
 
     def _enter(self, topic, transaction=None):
         customer = self._rng.randrange(CUSTOMERS)
-        entry = Entry(next(self._ids), self.day, topic, customer, None, b"", None, transaction)
+        entry = Entry(
+            next(self._ids), self.day, topic, customer, None, b"", None, transaction, timestamp_ms=now_ms()
+        )
         if topic == "receipts":  # Each fills most of a segment, which retention deletes whole.
-            entry = replace(entry, value=b"%3000d" % entry.id, expires_ms=now_ms() + RECEIPT_LIFE_MS)
+            expires_ms = entry.timestamp_ms + RECEIPT_LIFE_MS
+            entry = replace(
+                entry,
+                value=b"%3000d" % entry.id,
+                expires_ms=expires_ms,
+                timestamp_ms=expires_ms - RECEIPT_RETENTION_MS,
+            )
         elif topic == "visits":
             entry = replace(entry, value=b"%d" % entry.id)
         else:
@@ -126,7 +136,3 @@ class Till:
 
     def _encode(self, topic, field, value):
         return self._serializers[f"{topic}-{field}"](value, SerializationContext(topic, field))
-
-
-def _headers(entry):
-    return [("entry", b"%d" % entry.id), ("day", b"%d" % entry.day)]

@@ -72,6 +72,8 @@ def part(walks, text):
     number, _, parts = text.partition("/")
     if not (number.isdecimal() and parts.isdecimal() and 1 <= int(number) <= int(parts)):
         raise ValueError(f"a part is written like 2/8, not {text!r}")
+    if int(number) > len(walks):
+        raise ValueError(f"part {text} is empty, because there are only {len(walks)} walks")
     return walks[int(number) - 1 :: int(parts)]
 
 

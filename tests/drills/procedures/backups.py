@@ -65,6 +65,7 @@ def _back_up(drill):
     mark = drill.mark()
     drill.leave_clients()
     drill.operator.perform(*drill.manual.command(BACKUP, "backup create"))
+    mark = replace(mark, begun=drill.mark().begun)
     drill.ledger.hold(mark, now_ms())
     drill.operator.run(
         *drill.manual.command(BACKUP, "backup verify", {"file://$PWD/bucket": _backups_of(drill)})

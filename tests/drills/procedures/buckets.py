@@ -51,22 +51,28 @@ def lose_an_object(drill):
     topic, operator = drill.rng.choice(("invoices", "orders")), drill.operator
     drill.carry_on()
     uploads = operator.await_uploads([topic])
-    lost = max(drill.shop.live.bucket.rglob(f"{topic}-*/*/*.log"), key=lambda each: each.stat().st_mtime)
+    partition = drill.ledger.of(topic)[-1].position[0]
+    objects = drill.shop.live.bucket.rglob(f"{topic}-*/{partition}/*.log")
+    lost = max(objects, key=lambda each: each.stat().st_mtime)
     lost.unlink()
     if operator.help("tier", "repair"):
         operator.perform("tier", "repair")
-    _give_up_reported(drill, [each for each in uploads if each.partition == int(lost.parent.name)])
+    _give_up_reported(
+        drill, [each for each in uploads if each.partition == partition], int(lost.name.partition("-")[0])
+    )
     _prove_the_bucket(drill)
 
 
-def _give_up_reported(drill, uploads):
-    """A loss must be reported, and is possible only where the disks do not keep what has been uploaded."""
+def _give_up_reported(drill, uploads, first_lost=0):
+    """A loss must be reported, and is possible only where the disks do not keep what the bucket has lost."""
     for partition in uploads:
         is_kept = TOPICS[partition.topic].get("local_retention_ms") != TIERED["local_retention_ms"]
         end = partition.local_start_offset if is_kept else partition.uploaded_end_offset
         for offsets in drill.operator.reported_offsets(partition.topic, partition.partition):
             drill.ledger.give_up(
-                partition.topic, partition.partition, range(offsets.start, min(offsets.stop, end))
+                partition.topic,
+                partition.partition,
+                range(max(offsets.start, first_lost), min(offsets.stop, end)),
             )
 
 
