@@ -60,7 +60,7 @@ def add(invocation: Invocation, /, *, number: int, address: str, wait: bool) -> 
     s) without progress, but the learner remains in the quorum.
     """
     from streamctl.cluster import Cluster
-    from streamctl.commands.quorum.membership import wait_until_voter
+    from streamctl.commands.quorum.membership import add_member, wait_until_voter
     from streamctl.connection import ask
     from streamkeep_common.settings.types import Address
 
@@ -70,7 +70,7 @@ def add(invocation: Invocation, /, *, number: int, address: str, wait: bool) -> 
         raise click.UsageError(f"{address!r} is not HOST:PORT") from None
 
     async def work(cluster: Cluster) -> DescribeQuorumResponse:
-        await cluster.admin.add_coordinator(number, address)
+        await add_member(cluster, number, address)
         note(f"Coordinator {number} at {address} has joined as a learner.")
         if wait:
             return await wait_until_voter(cluster, number, stall_timeout_s=invocation.stall_timeout_s)
@@ -95,7 +95,7 @@ def remove(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) 
     The coordinator does not have to be running. If it is, it reports its removal and stops serving requests.
     JSON and YAML output show the quorum afterwards, which --dry-run leaves unchanged.
     """
-    from streamctl.commands.quorum.membership import describe_removal
+    from streamctl.commands.quorum.membership import describe_removal, remove_member
     from streamctl.connection import ask
 
     found = ask(invocation, lambda cluster: cluster.quorum())
@@ -104,7 +104,7 @@ def remove(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) 
         note(f"Would remove {consequence}.")
     else:
         confirm_change(invocation, f"Remove {consequence}?", yes=yes)
-        ask(invocation, lambda cluster: cluster.admin.remove_coordinator(number))
+        ask(invocation, lambda cluster: remove_member(cluster, number))
         note(f"Removed {consequence}.")
     if invocation.is_data:
         _show(invocation, ask(invocation, lambda cluster: cluster.quorum()))

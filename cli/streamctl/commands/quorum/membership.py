@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 
 from streamctl.cluster import Cluster
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.quorum import member_state
 from streamctl.stalls import Stall
 from streamctl.text import counted
+from streamkeep_common.errors import InvalidQuorumChangeError
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse, MemberStatus
 
 POLL_S = 0.1
@@ -32,6 +34,35 @@ def describe_removal(quorum: DescribeQuorumResponse, number: int) -> str:
         return f"{words}, a learner; {stay}"
     spare = left - (left // 2 + 1)
     return f"{words}, a voter; {stay}, of which {spare} may fail"
+
+
+async def add_member(cluster: Cluster, number: int, address: str) -> None:
+    def is_added(quorum: DescribeQuorumResponse) -> bool:
+        return any((each.coordinator_id, each.address) == (number, address) for each in quorum.members)
+
+    was_added = is_added(await cluster.quorum())
+    await _change(
+        cluster, cluster.admin.add_coordinator(number, address), lambda it: is_added(it) and not was_added
+    )
+
+
+async def remove_member(cluster: Cluster, number: int) -> None:
+    """Remove a coordinator that the caller has seen among the members."""
+    await _change(cluster, cluster.admin.remove_coordinator(number), lambda it: _member(it, number) is None)
+
+
+async def _change(
+    cluster: Cluster, request: Awaitable[object], is_made: Callable[[DescribeQuorumResponse], bool]
+) -> None:
+    """A coordinator that hands over its leadership may commit a change without answering. The SDK then asks
+    its successor, which refuses to make the change twice.
+    """
+    try:
+        await request
+    except InvalidQuorumChangeError:
+        quorum = await cluster.quorum()
+        if quorum.stale or not is_made(quorum):
+            raise
 
 
 async def wait_until_voter(

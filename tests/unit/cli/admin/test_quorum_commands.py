@@ -211,6 +211,19 @@ def test_remove_says_what_is_left(admin: FakeAdmin) -> None:
     assert admin.asked == [("remove", 3)]
 
 
+@pytest.mark.parametrize(
+    ("words", "before", "after"),
+    [
+        (["remove", "2", "--yes"], quorum(ACTIVE, FOLLOWING), quorum(ACTIVE)),
+        (["add", "4", "127.0.0.1:7104", "--no-wait"], quorum(ACTIVE), quorum(ACTIVE, LEARNER)),
+    ],
+)
+def test_a_change_succeeds_if_only_its_retry_was_refused(admin, words, before, after):
+    admin.refusal = InvalidQuorumChangeError("there is nothing to change")
+    for admin.quorums, is_changed in (([before, after], True), ([before], False), ([after], False)):
+        assert (streamctl("quorum", *words).exit_code == 0) == is_changed
+
+
 def test_a_dry_removal_prints_the_unchanged_quorum_as_json(admin: FakeAdmin) -> None:
     dry = streamctl("quorum", "remove", "3", "--dry-run", "-o", "json")
     assert json.loads(dry.stdout) == json.loads(streamctl("quorum", "status", "-o", "json").stdout)
