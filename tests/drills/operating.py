@@ -18,6 +18,8 @@ UNAVAILABLE, UNHEALTHY = 4, 10
 LINK = 'name = "dr"\nsource = "east"\ndestination = "west"\ntopics = ["*"]\nacls = true\n'
 COPY_AGAIN = ("source-gone", "conflict", "records-missing", "records-differ")
 """The states and findings whose advice is to delete the destination's topic."""
+RECREATED = "the source has a new topic of this name"
+"""The one case of `source-growing` that has the same advice."""
 
 _HELP = {}
 
@@ -266,6 +268,7 @@ class Operator:
         topics = answer.json["topics"] if answer.json else []
         stale = {each["topic"] for each in topics if each["state"] in COPY_AGAIN}
         stale |= {each["topic"] for each in answer.details if each["code"] in COPY_AGAIN}
+        stale |= {each["topic"] for each in answer.details if RECREATED in each["text"]}
         if rebuilt := {each["topic"] for each in answer.details if each["code"] == "source-rebuilt"}:
             with self.shop.live.connect() as admin:
                 for topic in rebuilt:
