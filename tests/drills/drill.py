@@ -98,6 +98,10 @@ class Drill:
         if differences := list(differences):
             raise DrillError(self._with_status(differences))
 
+    def expect(self, is_done, complaint):
+        """End the walk if a command has succeeded without doing its work."""
+        self.require([] if is_done else [complaint])
+
     def _open(self):
         shop, operator = self.shop, self.operator
         authority = Authority(shop.home / "tls")
@@ -162,6 +166,7 @@ class Drill:
         results = self.shop.results()
         yield from oracle.counts(self.ledger, results)
         yield from oracle.statements(self.ledger, results)
+        yield from oracle.contents(self.ledger, results)
         yield from oracle.effects(self.ledger, results, self.shop.till.day)
 
     def _configure(self, found, *, with_retention):

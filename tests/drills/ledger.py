@@ -94,10 +94,11 @@ class Ledger:
             if topic in (None, fact[1]) and self.facts.get(fact) != mark.facts.get(fact):
                 self.alternatives[fact].add(mark.facts.get(fact))
 
-    def forget_facts(self, *kinds):
+    def forget_configuration(self, fallbacks):
+        """Rules and settings may be lost. One that `fallbacks` names may take only that value."""
         for fact in self.facts:
-            if fact[0] in kinds:
-                self.alternatives[fact].add(ANYTHING)
+            if fact[0] in ("setting", "acl"):
+                self.alternatives[fact].add(fallbacks.get(fact[-1], ANYTHING))
 
     def delete(self, topic):
         self.change(self._present(self.of(topic)), fate=Fate.LOST, lingers=True)

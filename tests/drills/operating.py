@@ -108,8 +108,13 @@ class Operator:
             answer = self.ask(*words, site=site, meanwhile=meanwhile)
             if answer.code == 0:
                 return answer
-            if not self._remedy(answer.text, site, followed, words) and answer.code != UNAVAILABLE:
-                break
+            try:
+                if not self._remedy(answer.text, site, followed, words) and answer.code != UNAVAILABLE:
+                    break
+            except DrillError as error:
+                raise DrillError(
+                    f"`streamctl {' '.join(words)}` is refused: {answer.text}\nThen {error}"
+                ) from None
         raise DrillError(f"`streamctl {' '.join(words)}` is refused, and no advice helps: {answer.text}")
 
     def perform(self, *words, site=None, meanwhile=None):
@@ -179,10 +184,14 @@ class Operator:
                     admin.set_replication_factor(each.name, replicas).outcomes.values_or_raise()
             wait_for(lambda: not admin.list_reassignments(), "the replicas to be copied", 0.3)
 
-    def is_empty(self, broker):
+    def count_replicas(self):
+        """Return the number of replicas on each broker, by its name."""
         with self.shop.live.connect() as admin:
             partitions = [each for topic in admin.describe_topics() for each in topic.partitions]
-        return not any(number_of(broker) in each.replicas for each in partitions)
+        return {
+            broker: sum(number_of(broker) in each.replicas for each in partitions)
+            for broker in self.shop.live.brokers
+        }
 
     def await_health(self, site=None):
         """Wait until the cluster is healthy, and do what its problems advise."""

@@ -23,12 +23,13 @@ class Record(NamedTuple):
 
 @dataclass
 class Results:
-    """What the applications have produced. `begun` and `stored` count by (APPLICATION, ID)."""
+    """What the applications have produced. A row is (ID, CUSTOMER, DAY), and a dead letter is a `Record`.
+    `begun` and `stored` count by (APPLICATION, ID)."""
 
     counts: dict
     statements: dict
-    rows: Counter
-    dead_letters: Counter
+    rows: list
+    dead_letters: list
     begun: Counter
     stored: Counter
 
@@ -57,9 +58,8 @@ def records(ledger, found, now_ms, *, is_mirror=False):
     latest = {each.customer: each.id for each in ledger.of(COMPACTED) if each.fate is Fate.KEPT}
     for each in ledger.entries.values():
         is_held = each.id in ledger.held and not is_mirror
-        has_expired = each.expires_ms is not None and each.expires_ms <= now_ms and not is_held
-        is_replaced = each.topic == COMPACTED and latest.get(each.customer) != each.id
-        if each.fate is Fate.KEPT and each.id not in times and not has_expired and not is_replaced:
+        may_be_gone = (_has_expired(each, now_ms) and not is_held) or _is_replaced(each, latest)
+        if each.fate is Fate.KEPT and each.id not in times and not may_be_gone:
             wrong[each.topic, "are missing"].append(each.id)
     for (topic, complaint), ids in wrong.items():
         yield f"{topic}{' in the mirror' * is_mirror}: {_some(ledger, ids)} {complaint}"
@@ -91,10 +91,47 @@ def transactions(ledger):
             yield f"transaction {number} is there in part"
 
 
-def saved(ledger, lost_ids, found_ids):
-    """A failback saves what the failover lost."""
-    if missing := sorted(set(lost_ids) - set(found_ids)):
-        yield f"the failback has not saved {_some(ledger, missing)}"
+def saved(ledger, lost, found, now_ms):
+    """A failback saves the entries that the failover lost, unless they have expired or were replaced."""
+    latest = {each.customer: each.id for each in lost if each.topic == COMPACTED}
+    copies = {each.id: each for each in found}
+    wrong = defaultdict(list)
+    for each in lost:
+        if copy := copies.get(each.id):
+            if not _is_copy(each, copy, "diverged.") or copy.timestamp_ms != each.timestamp_ms:
+                wrong[each.topic, "changed"].append(each.id)
+        elif not _has_expired(each, now_ms) and not _is_replaced(each, latest):
+            wrong[each.topic, "not saved"].append(each.id)
+    for (topic, complaint), ids in wrong.items():
+        yield f"{topic}: the failback has {complaint} {_some(ledger, ids)}"
+
+
+def contents(ledger, results):
+    """Each row and each dead letter has the contents of its order."""
+    orders = {each.id: each for each in ledger.of("orders")}
+    rows = {(each.id, each.customer, each.day) for each in orders.values()}
+    if wrong := [each for each in results.rows if each not in rows]:
+        yield f"the sink has {len(wrong)} rows that no order has (first: {wrong[0]})"
+    letters = results.dead_letters
+    if wrong := [each.id for each in letters if not _is_copy(orders.get(each.id), each, "error.")]:
+        yield f"the dead-letter topic has changed {_some(ledger, wrong)}"
+
+
+def _is_copy(entry, record, added_prefix):
+    headers = [each for each in record.headers if not each[0].startswith(added_prefix)]
+    return entry is not None and (record.key, record.value, headers) == (
+        entry.key,
+        entry.value,
+        entry.headers,
+    )
+
+
+def _has_expired(entry, now_ms):
+    return entry.expires_ms is not None and entry.expires_ms <= now_ms
+
+
+def _is_replaced(entry, latest):
+    return entry.topic == COMPACTED and latest.get(entry.customer) != entry.id
 
 
 def counts(ledger, results):
@@ -134,12 +171,16 @@ def statements(ledger, results):
 def effects(ledger, results, billed_before_day):
     """Each order is shipped, billed and written to the sink's table once, or as often as was allowed."""
     wrong = defaultdict(list)
+    rows, letters = (
+        Counter(each[0] for each in results.rows),
+        Counter(each.id for each in results.dead_letters),
+    )
     for order in ledger.of("orders"):
         for name, application, found in (
-            ("the sink", "sink", results.rows[order.id]),
+            ("the sink", "sink", rows[order.id]),
             ("the queue", "shipping", results.begun["shipping", order.id]),
             ("the group", "billing", results.begun["billing", order.id]),
-            ("the dead-letter topic", "shipping", results.dead_letters[order.id]),
+            ("the dead-letter topic", "shipping", letters[order.id]),
         ):
             case = (application, order.id)
             least = int(order.fate is Fate.KEPT and case not in ledger.skips)

@@ -152,19 +152,16 @@ class Shop:
         ]
 
     def results(self):
-        tables = {"counts": {}, "statements": {}, "shipping.dead": Counter()}
+        tables = {"counts": {}, "statements": {}}
         for each in self.read(self.live, tables):
-            if each.topic == "shipping.dead":
-                tables[each.topic][_entry_id(each)] += 1
-            else:
-                tables[each.topic][each.key] = each.value and json.loads(each.value)
+            tables[each.topic][each.key] = each.value and json.loads(each.value)
         with closing(sqlite3.connect(self.home / "rows.db")) as database:
-            rows = Counter(each for (each,) in database.execute("select id from orders"))
+            rows = database.execute("select id, customer, day from orders").fetchall()
         return Results(
             {key.decode(): value for key, value in tables["counts"].items() if value},
             {row["invoice"]: row["name"] for row in tables["statements"].values() if row},
             rows,
-            tables["shipping.dead"],
+            self.records(self.live, ["shipping.dead"]),
             self.handled("begun"),
             self.handled("stored"),
         )

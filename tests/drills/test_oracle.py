@@ -24,8 +24,8 @@ def look(ledger, *found, now_ms=0):
 
 
 def results(**fields):
-    empty = {name: Counter() for name in ("counts", "statements", "rows", "dead_letters", "begun", "stored")}
-    return Results(**empty | fields)
+    empty = {name: Counter() for name in ("counts", "statements", "begun", "stored")}
+    return Results(**empty | {"rows": [], "dead_letters": []} | fields)
 
 
 def test_an_acknowledged_record_must_be_there_once_and_unchanged():
@@ -136,7 +136,8 @@ def test_exactly_the_work_after_the_mark_is_done_again_and_never_by_the_sink():
 
     def differences(again=(), rows=(1, 2), omitted=()):
         handled = once + undone + Counter(again) - Counter(omitted)
-        return "".join(oracle.effects(ledger, results(begun=handled, stored=handled, rows=Counter(rows)), 2))
+        found = results(begun=handled, stored=handled, rows=[(each, 0, 1) for each in rows])
+        return "".join(oracle.effects(ledger, found, 2))
 
     ledger.roll_back(ledger.mark(Counter([("shipping", 1)])), once)
     assert differences() == ""
@@ -162,6 +163,41 @@ def test_a_changed_setting_must_be_reported_with_its_name_and_topic(told, is_exc
     (ledger := Ledger()).facts["setting", "orders", "tier"] = "on"
     found = {("setting", "orders", "tier"): "off"}
     assert (not list(oracle.facts(ledger, found, [told], ["setting"]))) == is_excused
+
+
+def test_rows_and_dead_letters_have_the_contents_of_their_orders():
+    order = write(ledger := Ledger(), "orders", day=3, customer=2)
+    letter = order._replace(headers=[*order.headers, ("error.cause", b"rejected")])
+    assert not list(oracle.contents(ledger, results(rows=[(1, 2, 3)], dead_letters=[letter])))
+    for row in ((1, None, 3), (1, 2, 4), (2, 2, 3)):
+        assert list(oracle.contents(ledger, results(rows=[row])))
+    for change in ({"key": None}, {"value": None}, {"headers": order.headers[:1]}, {"id": 2}):
+        assert list(oracle.contents(ledger, results(dead_letters=[letter._replace(**change)])))
+
+
+def test_a_failback_saves_each_lost_record_whole_unless_it_has_expired_or_was_replaced():
+    ledger = Ledger()
+    write(ledger, "receipts", expires_ms=100), write(ledger, "customers")
+    customer, invoice = write(ledger, "customers"), write(ledger, "invoices")
+    invoice = invoice._replace(headers=[*invoice.headers, ("diverged.offset", b"4")])
+
+    def differences(*found, now_ms=100):
+        return "".join(oracle.saved(ledger, list(ledger.entries.values()), found, now_ms))
+
+    assert differences(customer, invoice) == ""
+    assert "receipts: the failback has not saved" in differences(customer, invoice, now_ms=99)
+    assert "customers: the failback has not saved" in differences(invoice)
+    assert "invoices: the failback has not saved" in differences(customer)
+    for change in ({"key": None}, {"value": None}, {"timestamp_ms": 1}):
+        assert "has changed" in differences(customer, invoice._replace(**change))
+
+
+@pytest.mark.parametrize(("value", "is_right"), [("5", True), ("-1", True), ("604800000", False)])
+def test_a_forgotten_setting_may_take_only_its_fallback(value, is_right):
+    (ledger := Ledger()).facts["setting", "orders", "retention_ms"] = "5"
+    ledger.forget_configuration({"retention_ms": "-1"})
+    found = {("setting", "orders", "retention_ms"): value}
+    assert (not list(oracle.facts(ledger, found, [], ["setting"]))) == is_right
 
 
 def test_a_warning_excuses_only_the_rule_that_it_names():

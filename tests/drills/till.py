@@ -72,7 +72,7 @@ class Till:
         producer = confluent_kafka.Producer(options, logger=logging.getLogger("librdkafka"))
         for topic, records in (("orders", 8), ("visits", 4), ("receipts", 3)):
             partitions = len(producer.list_topics(topic, PATIENCE_S).topics[topic].partitions) or 1
-            for number in range(records):
+            for number in range(max(records, partitions)):
                 entry = self._enter(topic)
                 where = {"partition": number % partitions, "timestamp": entry.timestamp_ms}
                 note = partial(self._note_delivery, entry, errors)

@@ -1,7 +1,8 @@
 """The drill of each documented procedure.
 
 A drill takes its safeguard, lets the shop carry on, causes the accident, tells the ledger what the documents
-allow to be lost, and does what they say. It checks no result: the oracle does that after every step.
+allow to be lost, and does what they say. It checks only that the command did its work: the oracle compares
+the results after every step.
 """
 
 from collections.abc import Callable

@@ -15,6 +15,8 @@ from tests.drills.shop import TOPICS
 
 SWEEP_MS = 12_000
 """A broker looks for deleted topics at least this often. Nothing shows that it has decided to keep one."""
+KEEP_EVERYTHING = {"retention_ms": "-1", "retention_bytes": "-1", "cleanup_policy": "delete"}
+"""What a rebuild gives a topic in place of the settings that it cannot know."""
 
 
 def restore_cold(drill):
@@ -42,8 +44,9 @@ def restore_cold_with_the_bucket(drill):
     later = [each for each in ledger.entries.values() if each.id not in mark.entries]
     drill.roll_back(mark)
     ledger.change(later, transaction=None)
+    returning = ["orders", "invoices"] + ["visits"] * ("recreated" not in drill.mistakes)
     for each in later:
-        if each.topic in ("orders", "invoices") and each.fate is Fate.KEPT:
+        if each.topic in returning and each.fate is Fate.KEPT:
             ledger.change([each], fate=Fate.KEPT)
     site.copy(site.servers, folder, site.folder)
     _recover(drill, site, "adopt")
@@ -79,13 +82,16 @@ def recover(drill):
 
 
 def recover_from_a_copy(drill):
-    """The copy does not know the newest partition, whose logs become orphans."""
+    """The copy does not know the newest partition, whose last records are only in its orphaned logs."""
     site, folder = drill.shop.live, drill.shop.home / "copies"
     mark = _copy(drill, ["coordinator-1"], folder)
     partition = drill.ledger.facts["partitions", "visits"]
     add_a_partition(drill, "visits")
     drill.carry_on()
     drill.operator.await_uploads(["visits"])
+    with site.connect() as admin:
+        admin.alter_topic_settings("visits", set={"tier_upload_ms": "1h"})
+    drill.trade()
     _stop_everything(drill)
     drill.ledger.roll_back_facts(mark)
     site.copy(["coordinator-1"], folder, site.folder)
@@ -108,7 +114,7 @@ def rebuild(drill):
         "HOST:PORT": site.bootstrap,
         "broker-*.json": [f"{name}.json" for name in site.brokers],
     }
-    drill.ledger.forget_facts("setting", "acl")
+    drill.ledger.forget_configuration(KEEP_EVERYTHING)
     _start_again(drill, site, drill.manual.command(RUNBOOK, "coordinator rebuild", values), "adopt")
 
 

@@ -5,14 +5,16 @@ import signal
 from tests.drills import oracle
 from tests.drills.ledger import Fate
 from tests.drills.mistakes import read_in_the_standby
+from tests.drills.programs import now_ms
+from tests.drills.shop import TOPICS
 
 
 def switch_over(drill):
     drill.carry_on()
-    drill.trade()
     drill.operator.protect()
     if "wrong-cluster" in drill.mistakes:
         read_in_the_standby(drill)
+    drill.trade()
     drill.operator.perform(*drill.operator.mirror("mirror switchover"))
     if "wrong-cluster" in drill.mistakes:
         for partition in range(drill.ledger.facts["partitions", "orders"]):
@@ -33,12 +35,14 @@ def fail_back(drill):
     shop = drill.shop
     words = drill.operator.mirror("mirror failback")
     _lose_the_live_cluster(drill)
-    uncopied = {each.id for each in drill.ledger.of("orders") if each.fate is Fate.DOUBTFUL}
+    # The failback refuses a topic that was created again, and the operator leaves it out.
+    topics = [each for each in TOPICS if each != "visits" or "recreated" not in drill.mistakes]
+    uncopied = [each for topic in topics for each in drill.ledger.of(topic) if each.fate is Fate.DOUBTFUL]
     shop.standby.start()
     drill.operator.await_health(shop.standby)
     drill.operator.perform(*words)
-    found = shop.records(shop.live, ["orders"]) + shop.records(shop.standby, ["orders.diverged"])
-    drill.require(oracle.saved(drill.ledger, uncopied, [each.id for each in found]))
+    found = shop.records(shop.live) + shop.records(shop.standby, [f"{each}.diverged" for each in topics])
+    drill.require(oracle.saved(drill.ledger, uncopied, found, now_ms()))
 
 
 def undo_a_failover(drill):

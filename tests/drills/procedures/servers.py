@@ -7,16 +7,18 @@ OTHER_COORDINATORS = ("coordinator-2", "coordinator-3")
 
 
 def replace_a_disk(drill):
+    """Every disk is replaced in turn, so the oracle reads only replicas that were filled again."""
     site = drill.shop.live
     if len(site.brokers) == 1:
         site.add_broker()
     drill.operator.replicate(lambda replicas: max(replicas, 2))
     drill.operator.await_health()
     drill.carry_on()
-    broker = drill.rng.choice(site.brokers)
-    site.kill(broker)
-    site.erase(broker)
-    site.start(broker)
+    for broker in drill.rng.sample(site.brokers, len(site.brokers)):
+        site.kill(broker)
+        site.erase(broker)
+        site.start(broker)
+        drill.operator.await_health()
 
 
 def replace_a_coordinator(drill):
@@ -49,13 +51,17 @@ def drain(drill):
     broker = site.brokers[0]
 
     def stop_when_empty():
-        if broker in site.brokers and drill.operator.is_empty(broker):
+        if broker in site.brokers and not drill.operator.count_replicas()[broker]:
             site.stop(broker)
             site.erase(broker)
             site.brokers.remove(broker)
 
     words = drill.manual.command(REBALANCING, "broker decommission", {"ID": number_of(broker)})
     drill.operator.perform(*words, meanwhile=stop_when_empty)
+    drill.expect(broker not in site.brokers, f"{broker} still has replicas")
+    with site.connect() as admin:
+        registered = [each.broker_id for each in admin.describe_cluster().brokers]
+    drill.expect(number_of(broker) not in registered, f"{broker} is still registered")
 
 
 def rebalance(drill):
@@ -64,6 +70,8 @@ def rebalance(drill):
     days = [drill.trade]
     words = drill.manual.command(REBALANCING, "cluster rebalance")
     drill.operator.perform(*words, meanwhile=lambda: days and days.pop()())
+    replicas = drill.operator.count_replicas()
+    drill.expect(max(replicas.values()) - min(replicas.values()) <= 1, f"the replicas are uneven: {replicas}")
 
 
 def upgrade(drill):
@@ -77,3 +85,6 @@ def upgrade(drill):
         drill.operator.await_health()
         drill.trade()
     drill.operator.run(*drill.manual.command(UPGRADING, "cluster upgrade"))
+    with site.connect() as admin:
+        features = admin.describe_features()
+    drill.expect(features.level == features.supported_level, f"the feature level is still {features.level}")
