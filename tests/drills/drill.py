@@ -12,7 +12,7 @@ from tests.drills.manual import BACKUP, TIERING
 from tests.drills.mistakes import MIDWAY
 from tests.drills.operating import Operator
 from tests.drills.procedures import PROCEDURES
-from tests.drills.programs import DrillError, now_ms
+from tests.drills.programs import PATIENCE_S, DrillError, now_ms
 from tests.drills.shop import ACCESS, DEFAULT, TOPICS, Shop
 from tests.drills.sites import tls_files
 from tests.drills.walks import FIRST
@@ -71,6 +71,14 @@ class Drill:
     def trade(self):
         self.shop.till.trade(self.shop.live)
 
+    def leave_work(self):
+        """A day that a safeguard finds unfinished: some of its jobs are done, and a transaction is open."""
+        self.trade()
+        worker = self.shop.start_application("shipping", once=True, SHIP_EVERY_OTHER="yes")
+        if worker.wait(PATIENCE_S) != 0:
+            raise DrillError(f"shipping stops: {worker.err[-1_000:]}")
+        self.shop.till.abandon_a_transaction(self.shop.live)
+
     def mark(self):
         return self.ledger.mark(self.shop.handled("stored"), self.shop.handled("begun"))
 
@@ -97,6 +105,10 @@ class Drill:
         """End the walk if there are differences."""
         if differences := list(differences):
             raise DrillError(self._with_status(differences))
+
+    def compare_configuration(self, found, told=()):
+        """End the walk if a configuration differs from the ledger's."""
+        self.require(oracle.facts(self.ledger, found, told, CONFIGURATION))
 
     def expect(self, is_done, complaint):
         """End the walk if a command has succeeded without doing its work."""
@@ -137,12 +149,13 @@ class Drill:
         self.ledger.facts |= {fact: "on" for fact in found if fact[2:] == ("tier",) and found[fact] == "on"}
         self.require(self._differences_in_records())
         self._configure(found, with_retention=False)
-        shop.start_registry().wait_until_ready()
-        self.require(oracle.facts(self.ledger, shop.schemas(), (), ("schema",)))
+        self._compare_schemas()
         shop.till.evolve(use=True)
         self.trade()
         operator.catch_up()
         self.require([*self._differences_in_records(), *self._differences_in_results()])
+        shop.stop_registry()  # One that has run through the procedure answers from its memory.
+        self._compare_schemas()
         self._apply_retention()
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
@@ -150,11 +163,15 @@ class Drill:
         self.require(oracle.records(self.ledger, shop.records(shop.standby), now_ms(), is_mirror=True))
         self.log("=== checked")
 
+    def _compare_schemas(self):
+        self.shop.start_registry().wait_until_ready()
+        self.require(oracle.facts(self.ledger, self.shop.schemas(), (), ("schema",)))
+
     def _apply_retention(self):
         """The command that a restore has printed must bring back the settings that it suspended."""
         suspended = [each for each in self.operator.told if "apply-retention" in each]
         if self.operator.follow("\n".join(suspended)):
-            self.require(oracle.facts(self.ledger, self.shop.configuration(), (), CONFIGURATION))
+            self.compare_configuration(self.shop.configuration())
         self._configure(self.shop.configuration(), with_retention=True)
 
     def _differences_in_records(self):

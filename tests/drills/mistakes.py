@@ -29,7 +29,7 @@ def add_a_partition(drill, topic="orders"):
 
 
 def change_a_setting(drill):
-    """Through Kafka's protocol. A rule is granted too."""
+    """Through Kafka's protocol. A new clerk also gets the old one's place in the ACLs."""
     topic, value = drill.rng.choice(list(TOPICS)), str(drill.rng.randrange(10**8, 10**9))
     change = ConfigEntry("segment.ms", value, incremental_operation=AlterConfigOpType.SET)
     admin = AdminClient(kafka_options(drill.shop.home, "admin", drill.shop.live.kafka_bootstrap))
@@ -39,6 +39,10 @@ def change_a_setting(drill):
         each.result(PATIENCE_S)
     drill.ledger.facts["setting", topic, "segment_ms"] = value
     with drill.shop.live.connect() as admin:
+        revoked = [each for each in admin.list_acls() if each.principal.startswith("User:clerk")]
+        admin.remove_acls(revoked)
+        for each in revoked:
+            del drill.ledger.facts["acl", each]
         for each in admin.add_acls([Acl(f"User:clerk-{value}", "read", "topic", topic)]):
             drill.ledger.facts["acl", each] = "granted"
 

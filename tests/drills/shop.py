@@ -22,7 +22,12 @@ TOPICS = {
     "orders": TIERED,
     "invoices": TIERED | {"local_retention_ms": "1h"},
     "visits": TIERED,
-    "customers": {"tier": "on", "tier_upload_ms": "1s", "cleanup_policy": "compact"},
+    "customers": {
+        "tier": "on",
+        "tier_upload_ms": "1s",
+        "cleanup_policy": "compact",
+        "max_compaction_lag_ms": "1s",
+    },
     "receipts": TIERED | {"retention_ms": RECEIPT_RETENTION_MS, "segment_bytes": "4KiB"},
 }
 """`visits` and `receipts` have no consumers."""
@@ -37,6 +42,9 @@ ACCESS = (
     "User:shop --operation create,write --topic counts --topic statements",
     "User:shop --operation all --group tally",
     "User:shop --operation all --prefix --topic tally. --transactional-id tally-",
+    "User:clerk --operation read --topic visits",
+    "User:auditor --operation read --topic invoices --host 127.0.0.1",
+    "User:auditor --operation read --topic customers --deny",
 )
 APPLICATIONS = {
     "tally": (STREAMCTL, ["streams", "run", "tests.drills.tally:app"], ["--until", "end"]),
@@ -166,9 +174,9 @@ class Shop:
             self.handled("stored"),
         )
 
-    def configuration(self):
-        """Return the ledger's facts about the live cluster's topics and ACLs."""
-        with self.live.connect() as admin:
+    def configuration(self, site=None):
+        """Return the ledger's facts about a cluster's topics and ACLs, by default the live one's."""
+        with (site or self.live).connect() as admin:
             facts = {("acl", each): "granted" for each in admin.list_acls()}
             topics = [each for each in admin.list_topics() if _belongs_to_the_shop(each.name)]
             settings = admin.describe_settings_of_topics(each.name for each in topics).values_or_raise()

@@ -18,10 +18,11 @@ SECURED = {
     "super-users": "User:admin",
     "metrics-listen": "",
 }
-# Retention acts at once, and a busy machine causes no failover.
+# Retention and compaction act at once, and a busy machine causes no failover.
 COORDINATOR = {"session-timeout-ms": "30s", "heartbeat-interval-ms": "1s", "default-partitions": 2}
 BROKER = {
     "retention-check-ms": "1s",
+    "compaction-check-ms": "2s",
     "journal-bytes": "1MiB",
     "disk-stall-ms": "60s",
     "replica-lag-ms": "30s",

@@ -23,6 +23,8 @@ CUSTOMERS = 4
 RECEIPT_RETENTION_MS = 86_400_000
 RECEIPT_LIFE_MS = 6_000
 """How close to its retention a receipt is when it is written."""
+ABANDONED_MS = 5_000
+"""The timeout of a transaction that is left open. A backup and a switchover may wait for it."""
 
 
 class Till:
@@ -65,11 +67,28 @@ class Till:
         except (StreamkeepError, confluent_kafka.KafkaException) as error:
             raise DrillError(f"a producer fails: {error}") from None
 
+    def abandon_a_transaction(self, site):
+        """Leave a transaction open, as a producer does when it crashes."""
+        options = {"transactional.id": "till", "transaction.timeout.ms": ABANDONED_MS}
+        producer = self._kafka_producer(site, options)
+        try:
+            producer.init_transactions(PATIENCE_S)
+            producer.begin_transaction()
+        except confluent_kafka.KafkaException as error:
+            raise DrillError(f"a producer fails: {error}") from None
+        for topic in ("customers", "invoices"):
+            entry = self._enter(topic)
+            self._ledger.change([entry], fate=Fate.ABORTED)
+            producer.produce(topic, entry.value, entry.key, headers=entry.headers)
+        producer.flush()
+
+    def _kafka_producer(self, site, options):
+        options = kafka_options(self._home, "shop", site.kafka_bootstrap) | options
+        return confluent_kafka.Producer(options, logger=logging.getLogger("librdkafka"))
+
     def _write_with_kafka(self, site):
         options = {"enable.idempotence": True, "delivery.timeout.ms": PATIENCE_S * 1_000, "batch.size": 4_000}
-        options |= kafka_options(self._home, "shop", site.kafka_bootstrap)
-        errors = []
-        producer = confluent_kafka.Producer(options, logger=logging.getLogger("librdkafka"))
+        producer, errors = self._kafka_producer(site, options), []
         for topic, records in (("orders", 8), ("visits", 4), ("receipts", 3)):
             partitions = len(producer.list_topics(topic, PATIENCE_S).topics[topic].partitions) or 1
             for number in range(max(records, partitions)):

@@ -1,7 +1,7 @@
 """The shop's queue worker and its Kafka consumer, and the schemas of its records.
 
 Both write a line when they handle an order, and another when the cluster has stored that. With the argument
-`--once` they exit when they have caught up.
+`--once` they exit when they have caught up. With SHIP_EVERY_OTHER, the worker leaves gaps between its jobs.
 """
 
 import os
@@ -67,7 +67,20 @@ def ship():
         backoff_ms=50,
         tls=Tls(**tls_files(Path.cwd(), "shop")),
     ) as queue:
-        queue.run(_ship, concurrency=4, until="empty" if "--once" in sys.argv else None)
+        if "SHIP_EVERY_OTHER" in os.environ:
+            _ship_every_other(queue)
+        else:
+            queue.run(_ship, concurrency=4, until="empty" if "--once" in sys.argv else None)
+
+
+def _ship_every_other(queue):
+    """The other jobs are released when the queue is closed."""
+    jobs = sorted(queue.take(timeout_ms=2_000), key=lambda job: (job.partition, job.offset))
+    for job in jobs[1::2]:
+        try:
+            _ship(job)
+        except ConnectionError:
+            job.retry()
 
 
 def bill():

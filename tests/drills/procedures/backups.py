@@ -48,9 +48,17 @@ def undo_a_deletion(drill):
     found = [each._replace(topic=topic) for each in shop.records(shop.live, ["again"])]
     others = shop.records(shop.live, TOPICS.keys() - {topic})
     drill.require(oracle.records(drill.ledger, found + others, now_ms()))
+    drill.compare_configuration(
+        {_renamed(fact, topic): value for fact, value in shop.configuration().items()},
+        [each.replace("again", topic) for each in operator.told],
+    )
     operator.run("topic", "delete", "again")
     operator.answers = earlier_answers  # What was said of the other name excuses nothing.
     operator.perform(*[each for each in words if each not in ("--as", "again")])
+
+
+def _renamed(fact, topic):
+    return (fact[0], topic, *fact[2:]) if fact[1] == "again" else fact
 
 
 def _backups_of(drill):
@@ -60,8 +68,7 @@ def _backups_of(drill):
 
 
 def _back_up(drill):
-    """The applications have a day's work left at the backup."""
-    drill.trade()
+    drill.leave_work()
     mark = drill.mark()
     drill.leave_clients()
     drill.operator.perform(*drill.manual.command(BACKUP, "backup create"))

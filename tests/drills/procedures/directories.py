@@ -63,6 +63,7 @@ def restore_beside(drill):
     _recover(drill, spare, "ignore", "--address", spare.bootstrap)
     drill.operator.await_health(spare)
     drill.require(oracle.records(drill.ledger, shop.records(spare), now_ms()))
+    drill.compare_configuration(shop.configuration(spare))
     url = drill.operator.ask("tier", "status", site=spare).json["url"]
     drill.operator.run("tier", "enable", url, "--delete-delay", "1s", site=spare)
     drill.operator.run("topic", "delete", *TOPICS, site=spare)
@@ -119,9 +120,9 @@ def rebuild(drill):
 
 
 def _copy(drill, servers, folder):
-    """Copy directories while the cluster is stopped. The applications have a day's work left."""
+    """Copy directories while the cluster is stopped."""
     site = drill.shop.live
-    drill.trade()
+    drill.leave_work()
     site.stop()
     site.copy(servers, site.folder, folder)
     site.start()

@@ -14,7 +14,7 @@ def switch_over(drill):
     drill.operator.protect()
     if "wrong-cluster" in drill.mistakes:
         read_in_the_standby(drill)
-    drill.trade()
+    drill.leave_work()
     drill.operator.perform(*drill.operator.mirror("mirror switchover"))
     if "wrong-cluster" in drill.mistakes:
         for partition in range(drill.ledger.facts["partitions", "orders"]):
@@ -60,7 +60,7 @@ def forget_the_link(drill, *options):
 def _lose_the_live_cluster(drill):
     """The link fails first, so the standby lacks a day."""
     operator = drill.operator
-    drill.trade()
+    drill.leave_work()
     mark = drill.mark()
     operator.protect()
     operator.stop_link()
