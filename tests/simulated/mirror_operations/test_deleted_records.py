@@ -1,5 +1,6 @@
 """Records that the source had deleted stay deleted, however its mirror is made writable."""
 
+import asyncio
 from unittest.mock import patch
 
 import pytest
@@ -61,8 +62,9 @@ def test_deleted_records_stay_deleted_if_the_power_fails_just_after_a_promotion(
     in_two_regions(story)()
 
 
+@pytest.mark.parametrize("took_s", [0, 100])
 @pytest.mark.parametrize("operation", [failback, switchover])
-def test_a_demotion_succeeds_if_retention_deletes_a_record_that_it_was_about_to_read(operation):
+def test_a_demotion_succeeds_if_retention_deletes_a_record_that_it_was_about_to_read(operation, took_s):
     async def story(regions):
         east, west, read = regions.east, regions.west, LogReader.frames
         config, link = await mirrored(regions)
@@ -72,6 +74,7 @@ def test_a_demotion_succeeds_if_retention_deletes_a_record_that_it_was_about_to_
 
         async def delete_and_read(logs, partition, start_offset, end_offset):
             if start_offset < end_offset and await west.state("t") == "writable":
+                await asyncio.sleep(took_s)
                 (await west.admin.delete_records({partition: end_offset})).values_or_raise()
             async for each in read(logs, partition, start_offset, end_offset):
                 yield each

@@ -7,8 +7,9 @@ stored. The old source's topics then become mirrors, truncated to the records th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import aclosing
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, suppress
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -55,11 +56,14 @@ from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
-from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorBranch
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch, StoredComparison
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+T = TypeVar("T")
+
+MAX_PLANS = 10
 
 
 async def failback(
@@ -99,12 +103,18 @@ async def failback(
             await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
         return report
 
-    return await with_retries(source, attempt, needs_new_plan)
+    return await with_new_plans(source, attempt)
 
 
-def needs_new_plan(error: BaseException) -> bool:
-    """Return whether to start a demotion again. Retention can delete records that it has planned to read."""
-    return is_retriable(error) or isinstance(error, OffsetOutOfRangeError)
+async def with_new_plans(client: Client, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Call `attempt` with retries, and again if retention has deleted records that it had planned to read.
+
+    Plans are limited by their number, because one attempt may take longer than the request timeout.
+    """
+    for _ in range(MAX_PLANS - 1):
+        with suppress(OffsetOutOfRangeError):
+            return await with_retries(client, attempt)
+    return await with_retries(client, attempt)
 
 
 async def _keep_source(

@@ -19,12 +19,12 @@ from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link, with_retries
+from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link
 from streamkeep.mirror.comparison.gathering import selected_groups
 from streamkeep.mirror.comparison.records import last_batch_differences
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations import plans
-from streamkeep.mirror.operations.failback import Demotion, needs_new_plan
+from streamkeep.mirror.operations.failback import Demotion, with_new_plans
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, change_to
 from streamkeep.mirror.operations.steps import (
@@ -95,7 +95,7 @@ async def switchover(
         if promoted := [each for each in moving if not dry_run or each not in mirrors]:
             await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)
 
-    await with_retries(source, attempt, needs_new_plan)
+    await with_new_plans(source, attempt)
     return report
 
 
