@@ -144,12 +144,13 @@ async def test_transforms_see_json_and_dead_letters_keep_the_stored_bytes(cluste
 async def test_a_failing_registry_rejects_no_record(
     cluster, registry, sink, tmp_path, monkeypatch, *, status
 ):
-    monkeypatch.setattr(schemas, "TIMEOUT_MS", 50)
     definition = await sink("files-sink", [(None, sales.sale(registry))], path=str(tmp_path))
     registry.status = status
-    for attempt in (testing.check, testing.run_once):
-        with pytest.raises(SchemaRegistryError, match="schema registry at"):
-            await attempt(cluster.bootstrap, definition)
+    with monkeypatch.context() as patch:
+        patch.setattr(schemas, "TIMEOUT_MS", 50)
+        for attempt in (testing.check, testing.run_once):
+            with pytest.raises(SchemaRegistryError, match="schema registry at"):
+                await attempt(cluster.bootstrap, definition)
     registry.status = None
     await testing.run_once(cluster.bootstrap, definition)
     assert (len(json_rows(tmp_path)), await cluster.records(definition["dead_letters"])) == (1, [])
