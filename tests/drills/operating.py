@@ -216,8 +216,19 @@ class Operator:
             for name in names:
                 error = started[name].err[-1_500:]
                 self.log(f"{name} -> {started[name].wait()}", error)
-                if not self.follow(error, followed=followed):
+                if "until its session times out" in error and "waited" not in followed:
+                    followed.append("waited")
+                    self._await_empty_group(name)
+                elif not self.follow(error, followed=followed):
                     raise DrillError(f"{name} stops, and no advice helps: {error}")
+
+    def _await_empty_group(self, group):
+        with self.shop.live.connect() as admin:
+            wait_for(
+                lambda: not admin.describe_groups([group]).values_or_raise()[group].members,
+                f"the sessions of {group} to time out",
+                1,
+            )
 
     def mirror(self, beginning):
         """Return a command of the disaster runbook, changed as it prescribes if the west is live."""

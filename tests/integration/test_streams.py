@@ -193,8 +193,9 @@ def test_another_program_cannot_take_the_name(cluster, topic):
     twin, stranger = App(topic), App(topic)
     twin.stream(topic, value=str).key_by(str).count().to("elsewhere")
     stranger.stream(cluster.topic()).to("elsewhere")
-    with running(cluster, counting(topic)), pytest.raises(TopologyError, match="is in use"):
+    with running(cluster, counting(topic)), pytest.raises(TopologyError, match="is in use") as refusal:
         twin.run(cluster.bootstrap)
+    assert "until its session times out" in refusal.value.advice
     with pytest.raises(TopologyError, match="belongs to an application that reads"):
         stranger.run(cluster.bootstrap)
     with pytest.raises(TopologyError, match="renamed"):

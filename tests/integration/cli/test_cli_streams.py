@@ -42,7 +42,8 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
             for line in (b"a\n", b"b\n"):
                 streamctl.produce("seen-in", line)
                 assert run.stdout.readline() == line
-            assert "Stop it first" in streamctl("streams", "reset", "seen", expect=1).err
+            refusal = streamctl("streams", "reset", "seen", expect=1).err
+            assert "Stop it first" in refusal and "until its session times out" in refusal
             assert listed() == [("running", ["seen-in"])]
         finally:
             run.send_signal(signal.SIGINT)

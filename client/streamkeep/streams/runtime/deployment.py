@@ -19,7 +19,7 @@ from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
-from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
 from streamkeep.streams.topology.about import About, about, check_compatible, successor
 from streamkeep.streams.topology.graph import Graph
@@ -151,7 +151,7 @@ class Deployment:
             f"the name '{self.layout.graph.app}' is in use by a program with different topics, stateful "
             f"steps or `until` argument of run() (member {incompatible[0].member_id}, client "
             f"{incompatible[0].client_id})",
-            advice="Choose another name, or stop all processes of the old version first.",
+            advice=f"Choose another name, or stop all processes of the old version first. {MEMBERS_LINGER}",
         )
 
 

@@ -25,6 +25,8 @@ from streamkeep_common.errors import (
 )
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
+MEMBERS_LINGER = "A process that ended without leaving its group counts until its session times out."
+
 _TOPOLOGY = b"topology"
 _FINISHED = b"finished"
 _ADDRESS = b"address "
@@ -107,7 +109,8 @@ class Registry:
         """
         if members := await self.members():
             raise GroupNotEmptyError(
-                f"application '{self._app}' is running in {len(members)} process(es)", advice="Stop it first."
+                f"application '{self._app}' is running in {len(members)} process(es)",
+                advice=f"Stop it first. {MEMBERS_LINGER}",
             )
         topics = [topic for topic, each in about.internal.items() if not steps or each.step in steps]
         if not steps:
