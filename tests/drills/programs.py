@@ -101,8 +101,7 @@ class Program:
         if self.is_running:
             with suppress(ProcessLookupError):
                 os.kill(self._process.pid, number)
-            # A commit that a lost cluster never answers takes the whole delivery timeout.
-            if self.wait(2 * PATIENCE_S) is None:
+            if self.wait(PATIENCE_S) is None:
                 raise DrillError(f"{self.name} does not end after {number.name}")
 
 
