@@ -42,8 +42,7 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
             for line in (b"a\n", b"b\n"):
                 streamctl.produce("seen-in", line)
                 assert run.stdout.readline() == line
-            refusal = streamctl("streams", "reset", "seen", expect=1).err
-            assert "Stop it first" in refusal and "until its session times out" in refusal
+            assert re.search("Stop it first.*times out", streamctl("streams", "reset", "seen", expect=1).err)
             assert listed() == [("running", ["seen-in"])]
         finally:
             run.send_signal(signal.SIGINT)
