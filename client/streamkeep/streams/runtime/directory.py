@@ -5,6 +5,7 @@ The consumer group says which member has the task's partitions, and `<app>.about
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from threading import Event
 
@@ -16,6 +17,7 @@ from streamkeep_common.seams.clock import Clock
 
 _MAX_AGE_S = 0.25
 """How long the group's assignment is cached, so that not every query costs a request."""
+_READ_S = 30.0
 
 
 class Directory:
@@ -66,5 +68,12 @@ class Directory:
             for number in each.partitions
         }
         if not self._addresses.keys() >= set(members.values()):
-            self._addresses = await self._registry.addresses()
+            try:
+                async with asyncio.timeout(_READ_S):
+                    self._addresses = await self._registry.addresses()
+            except TimeoutError:
+                raise NotReadyError(
+                    f"the processes' addresses could not be read within {_READ_S:g} s",
+                    advice="Try again later.",
+                ) from None
         self._members, self._read_s = members, self._clock.monotonic()

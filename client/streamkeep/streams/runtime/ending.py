@@ -7,13 +7,13 @@ All processes but one leave the group. The remaining process takes over all task
 from __future__ import annotations
 
 from collections.abc import Mapping
-from threading import Event
 
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.runtime.deployment import Deployment
+from streamkeep.streams.runtime.stopping import Stopping
 from streamkeep.streams.runtime.worker import Worker, on_loop
 from streamkeep.topic_partition import TopicPartition
 
@@ -31,12 +31,12 @@ class Ending:
     which reading stops, which are the end offsets of the source partitions when the process started.
     """
 
-    def __init__(self, client: Client, deployment: Deployment, stopping: Event) -> None:
+    def __init__(self, client: Client, deployment: Deployment, stopping: Stopping) -> None:
         self._client = client
         self._registry = deployment.registry
         self._layout = deployment.layout
         self._stopping = stopping
-        self._starts, self.ends = on_loop(self._find_bounds)
+        self._starts, self.ends = stopping.wait_for(self._find_bounds)
         self._last_finish: bytes | None = None
         self._progress: dict[TopicPartition, int] = {}
         self._polled_s = self._progress_s = client.clock.monotonic()
@@ -54,7 +54,7 @@ class Ending:
         if now_s < self._polled_s + _GROUP_POLL_S:
             return False
         self._polled_s = now_s
-        return on_loop(self._another_member_will_finish, worker.session.member)
+        return self._stopping.wait_for(self._another_member_will_finish, worker.session.member)
 
     def wait_for_finish(self) -> bool:
         """Wait for another process to finish the run, and return True when it has.
@@ -62,10 +62,10 @@ class Ending:
         Return False if this process is stopped, or if the group becomes empty first.
         """
         while True:
-            members = on_loop(self._registry.members)
-            if on_loop(self._registry.last_finish) != self._last_finish:
+            members = self._stopping.wait_for(self._registry.members)
+            if self._stopping.wait_for(self._registry.last_finish) != self._last_finish:
                 return True
-            if not members or self._stopping.is_set():
+            if not members or self._stopping.is_requested():
                 return False
             on_loop(self._client.clock.sleep, _GROUP_POLL_S)
 
@@ -92,7 +92,7 @@ class Ending:
                 return True
             while not _has_reached(worker, ends):
                 worker.run_once()
-                if self._stopping.is_set() or not self._has_all_tasks(worker):
+                if self._stopping.is_requested() or not self._has_all_tasks(worker):
                     return False
 
     def _has_all_tasks(self, worker: Worker) -> bool:

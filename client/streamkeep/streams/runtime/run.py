@@ -4,7 +4,6 @@ consumer group after each recoverable error.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, closing
 from threading import Event
@@ -25,19 +24,18 @@ from streamkeep.streams.runtime.loading import TopicCopy
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
+from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker, on_loop
 from streamkeep.streams.topology.graph import Graph
 from streamkeep_common import errors
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.real.disk import RealDisk
-from streamkeep_common.tasks import cancel_and_wait, start_task
 
 _logger = get_logger(__name__)
 
 _Start = Callable[[], Coroutine[Any, Any, None]]
 
 _REJOIN_S = 0.2
-_STOP_CHECK_S = 0.1
 _WARNING_INTERVAL_S = 10.0
 
 _ENDS_SESSION = (
@@ -68,6 +66,7 @@ class Run:
         self._graph = graph
         self._options = options
         self._stopping = stopping
+        self._waits = Stopping(stopping, client.clock, GRACE_S)
         self._client = client
         self._tables = {topic: TopicCopy(client, topic, key) for topic, key in graph.global_topics.items()}
         self._followed: list[TopicCopy] = []
@@ -79,13 +78,20 @@ class Run:
     def run(self, was_signalled: Callable[[], bool], *, to_end: bool) -> None:
         with ExitStack() as resources, closing(self._directory), closing(self._async_calls):
             resources.callback(on_loop, self._client.close)
-            is_finished = self._run(resources, to_end=to_end)
+            try:
+                is_finished = self._run(resources, to_end=to_end)
+            except AbandonedError:
+                is_finished = False
+                _logger.warning(
+                    "'%s' has stopped waiting for a read; its next run resumes from its last commit",
+                    self._graph.app,
+                )
         if to_end and not is_finished and (self._was_signalled or was_signalled()):
             raise errors.StoppedError(f"a signal stopped '{self._graph.app}' before the end of its input")
 
     def _run(self, resources: ExitStack, *, to_end: bool) -> bool:
         """Return True if the run has reached the end of its input, and False if it was stopped."""
-        deployment = on_loop(deploy, self._client, self._graph, self._options, to_end=to_end)
+        deployment = self._waits.wait_for(deploy, self._client, self._graph, self._options, to_end=to_end)
         environment = self._environment(deployment)
         loads: dict[TopicCopy, _Start] = {table: table.start for table in self._tables.values()}
         if self._options.address is not None:
@@ -93,12 +99,11 @@ class Run:
             self._state.misplaced_keys, loads[misplaced.about] = misplaced, misplaced.start
         for table, start in loads.items():
             resources.callback(on_loop, table.close)
-            if not on_loop(self._load, start):
-                return False
+            Stopping(self._stopping, self._client.clock, grace_s=0).wait_for(start)
         self._followed = list(loads)
         self._state.global_tables = environment.global_tables
         self._state.directory = Directory(deployment, self._client.clock, self._stopping)
-        ending = Ending(self._client, deployment, self._stopping) if to_end else None
+        ending = Ending(self._client, deployment, self._waits) if to_end else None
         resources.enter_context(handling_stop_signals(self._on_signal))
         while not self._stopping.is_set():
             try:
@@ -120,27 +125,12 @@ class Run:
             return not on_loop(deleted_topics, self._client, deployment.chosen_topics.named)
         return error.retriable or isinstance(error, _ENDS_SESSION)
 
-    async def _load(self, start: _Start) -> bool:
-        """Load a copy of a topic, and return False if the application is stopped first. Loading can take
-        long, because it waits for open transactions on the topic.
-        """
-        loading = start_task(start())
-        try:
-            while not (loading.done() or self._stopping.is_set()):
-                await asyncio.wait([loading], timeout=_STOP_CHECK_S)
-            if not loading.done():
-                return False
-            loading.result()
-            return True
-        finally:
-            await cancel_and_wait(loading)
-
     def _serve(self, session: Session, ending: Ending | None) -> bool:
         """Process records, and return True if this process has done its part of a bounded run."""
-        worker = Worker(session, None if ending is None else ending.ends, self._state)
+        worker = Worker(session, None if ending is None else ending.ends, self._state, self._waits)
         is_done = False
         try:
-            on_loop(worker.start)
+            self._waits.wait_for(worker.start)
             while not (
                 self._stopping.is_set() or (is_done := ending is not None and ending.may_leave(worker))
             ):

@@ -22,6 +22,7 @@ from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.session import Session
+from streamkeep.streams.runtime.stopping import Stopping
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownMemberError
 from streamkeep_common.tasks import cancel_and_wait, start_task
@@ -62,7 +63,13 @@ class Worker:
     offsets at which to stop reading the source partitions, or None to run indefinitely.
     """
 
-    def __init__(self, session: Session, ends: Mapping[TopicPartition, int] | None, state: LiveState) -> None:
+    def __init__(
+        self,
+        session: Session,
+        ends: Mapping[TopicPartition, int] | None,
+        state: LiveState,
+        stopping: Stopping,
+    ) -> None:
         self.session = session
         self.layout = session.deployment.layout
         self.tasks: dict[TaskSpec, Task] = {}
@@ -73,6 +80,7 @@ class Worker:
         self._now_s = session.client.clock.monotonic
         self._assigned: set[TopicPartition] = set()
         self._state = state
+        self._stopping = stopping
         self._readiness = Readiness(self.layout, self._now_s())
         self._loading_joins: dict[str, asyncio.Task[None]] = {}
         self._watching: asyncio.Task[None] | None = None
@@ -225,7 +233,7 @@ class Worker:
             on_loop(self.session.client.metadata.learn, notice.partitions, force=True)  # Was one deleted?
         else:
             self._assigned.update(notice.partitions)
-            on_loop(self.session.advertise)
+            self._stopping.wait_for(self.session.advertise)
         for topic, number in self._assigned:
             if number >= self.layout.topic_partitions[topic]:
                 raise TopologyError(
@@ -259,6 +267,7 @@ class Worker:
         needs their state."""
         try:
             while self.restoring:
+                self._stopping.check()
                 on_loop(self.session.client.clock.sleep, _RESTORE_POLL_S)
                 self._start_restored()
         except Exception as error:
