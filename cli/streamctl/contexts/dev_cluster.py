@@ -7,7 +7,9 @@ from pathlib import Path
 
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation
+from streamctl.ui.output import note
 from streamkeep_local.cluster_file import EXITED_STATES
+from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import COORDINATOR, REGISTRY
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore, default_data_dir, known_data_dirs
@@ -51,7 +53,11 @@ def registry_at(bootstrap: str) -> dict[str, str]:
     """Like `registry_of`, for the running development cluster that has one of these addresses."""
     asked = {_same_spelling(each) for each in bootstrap.split(",")}
     for store in map(ClusterStore, known_data_dirs()):
-        servers = [record for record in store.read() if record.role != REGISTRY]
+        try:
+            servers = [record for record in store.read() if record.role != REGISTRY]
+        except LocalClusterError as error:  # It may be another cluster's, so the command goes on.
+            note(f"Warning: the schema registry of a development cluster cannot be found: {error}")
+            continue
         # A server's arguments have the address that it advertises.
         named = {_same_spelling(each) for record in servers for each in (record.address, *record.arguments)}
         if asked & named and is_running(store):

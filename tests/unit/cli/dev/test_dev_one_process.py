@@ -16,7 +16,7 @@ import pytest
 
 from streamctl.commands.dev.one_process import start_process, stop_process
 from streamctl.commands.dev.shell import show_status
-from streamctl.contexts.dev_cluster import known_bootstrap
+from streamctl.contexts.dev_cluster import known_bootstrap, registry_at
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation
 from streamkeep_local.cluster_file import ProcessRecord, ProcessState
@@ -219,3 +219,14 @@ async def test_the_only_cluster_that_runs_here_is_the_one_that_commands_speak_to
         kill(record)
     assert known_bootstrap() is None
     assert {state_of(record) for record in store.read()} == {ProcessState.DEAD}
+
+
+async def test_a_damaged_list_of_processes_does_not_stop_a_command_for_another_cluster(store, capsys):
+    path = store.data_dir / "dev.json"
+    intact = path.read_text()
+    path.write_text("")
+    try:
+        assert registry_at("127.0.0.1:1") == {}
+    finally:
+        path.write_text(intact)
+    assert str(path) in capsys.readouterr().err
