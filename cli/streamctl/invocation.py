@@ -1,4 +1,4 @@
-"""The options that all commands share. They may appear anywhere on the command line.
+"""The options that all commands share. They may come before or after the command.
 
 `streamctl -o json topic list` and `streamctl topic list -o json` are the same.
 """

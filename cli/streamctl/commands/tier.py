@@ -19,6 +19,7 @@ from streamctl.invocation import (
 )
 from streamctl.text import counted, size_text
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.durations import Milliseconds
 from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
@@ -33,15 +34,6 @@ _MAX_DELAY_MS = 3650 * 86_400_000
 _topics_argument = click.argument("topics", metavar="[TOPIC]...", nargs=-1)
 
 
-def _delay(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
-    from streamkeep_common.settings.types import duration
-
-    try:
-        return None if text is None else duration(0, _MAX_DELAY_MS).parse(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
-
 @click.group(cls=NounGroup)
 def tier() -> None:
     """Keep old records in a bucket: enable tiered storage, show its status and verify it."""
@@ -53,8 +45,9 @@ def tier() -> None:
     "--delete-delay",
     "delete_delay_ms",
     metavar="DURATION",
-    callback=_delay,
-    help="How long backups and deleted topics can be restored.  [default: unchanged, initially 7d]",
+    type=Milliseconds(_MAX_DELAY_MS),
+    help="How long backups and deleted topics can be restored, such as 30d.  "
+    "[default: unchanged, initially 7d]",
 )
 @click.option("--moved", is_flag=True, help="All objects have been copied from the previous URL to this one.")
 @click.option("--lost", is_flag=True, help="The previous bucket is gone: upload what the disks have again.")

@@ -109,13 +109,22 @@ def since(text: str) -> str:
 
 
 def unit_question(wanted: OffsetRange, text: str) -> str | None:
-    """Return a warning if a timestamp in `text` looks like seconds or microseconds rather than ms."""
+    """Return a warning if a timestamp in `text` looks like something other than ms since 1970."""
     for position in (wanted.start, wanted.stop):
-        if position is not None and position.kind is Kind.TIME and str(position.value) in text:
+        if (
+            position is not None
+            and position.kind is Kind.TIME
+            and str(position.value) in re.findall(r"(?<=@)\d+\b(?!-)", text)
+        ):
             for unit, ours in _OTHER_UNITS.items():
                 if position.value in ours:
                     year = 1970 + position.value // _YEAR_MS
                     return f"{position.value} ms since 1970 is in the year {year}: is it in {unit}?"
+            if 0 < position.value < _OTHER_UNITS["seconds"].start:
+                return (
+                    f"{position.value} ms since 1970 is in January 1970: "
+                    "write a date as 2013-01-31, and a time ago as 1h30m"
+                )
     return None
 
 

@@ -21,6 +21,7 @@ from streamctl.invocation import (
 )
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.durations import Milliseconds
 from streamctl.ui.output import emit, note
 from streamctl.ui.positions import parse_position
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
@@ -42,15 +43,6 @@ until_option = click.option(
 )
 
 
-def _parse_duration(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
-    from streamkeep_common.settings.types import duration
-
-    try:
-        return None if text is None else duration(0, 365 * 86_400_000).parse(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
-
 def definition_options(function: F) -> F:
     """Add the options that define a queue, under the names of the SDK's arguments."""
     for option in (
@@ -59,8 +51,8 @@ def definition_options(function: F) -> F:
             "--delay",
             "delay_ms",
             metavar="DURATION",
-            callback=_parse_duration,
-            help="Make each record due this long after its timestamp. "
+            type=Milliseconds(365 * 86_400_000),
+            help="Make each record due this long after its timestamp, such as 30s. "
             "With 0, producers schedule by timestamp.",
         ),
         click.option(

@@ -11,6 +11,7 @@ from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import (
     Invocation,
+    Seconds,
     cluster_options,
     dry_run_option,
     list_options,
@@ -99,7 +100,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 @click.option(
     "--older-than",
     "older_than_s",
-    type=click.FloatRange(min=0),
+    type=Seconds(min=0),
     metavar="SECONDS",
     default=10,
     show_default=True,

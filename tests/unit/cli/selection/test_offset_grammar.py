@@ -195,6 +195,9 @@ def test_since_takes_a_range_of_times_and_none_of_offsets() -> None:
         ("1790000000", None),
         ("1970-02-01", None),
         ("@0", None),
+        ("@20261231", "write a date"),
+        ("start:@3600", "a time ago"),
+        ("1970-01-01T00:00:00.001", None),
     ],
 )
 def test_a_number_that_is_of_our_time_in_another_unit_is_asked_about(text: str, unit: str | None) -> None:
