@@ -8,6 +8,7 @@ import pytest
 
 from streamkeep.testing import Cluster
 from tests.support.cli.program import Streamctl, is_running
+from tests.support.source import ROOT
 
 pytestmark = pytest.mark.process
 
@@ -60,3 +61,13 @@ def test_streamctl_is_a_client_on_windows_and_says_what_it_cannot_do(tmp_path, i
         streamctl("produce", topic, stdin=b"one\ntwo\n")
         assert streamctl("consume", topic, "--exit-at-end").out == b"one\ntwo\n"
         assert "WSL 2" in streamctl("dev", expect=1).err
+
+
+def test_the_tests_of_the_sdk_pass_on_windows(imitate):
+    command = subprocess.run(["make", "-n", "test-sdk"], cwd=ROOT, check=True, capture_output=True, text=True)
+    folders = [word for word in command.stdout.split() if word.startswith("tests/")]
+    assert folders
+    imitate("windows")
+    subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-m", "not process", *folders], cwd=ROOT, check=True
+    )

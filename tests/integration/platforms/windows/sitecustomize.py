@@ -21,7 +21,7 @@ for name in ("fcntl", "grp", "pwd", "resource", "termios", "uvloop"):
     sys.modules[name] = None
 for module, names in (
     (os, "fork register_at_fork killpg setsid sysconf pread preadv writev fdatasync posix_spawn WNOHANG"),
-    (signal, "SIGHUP SIGKILL SIGCONT SIGPIPE alarm pthread_sigmask"),
+    (signal, "SIGHUP SIGKILL SIGCONT SIGPIPE alarm pthread_kill pthread_sigmask"),
     (select, "poll PIPE_BUF"),
     (socket, "TCP_USER_TIMEOUT"),
     (asyncio, "open_unix_connection"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import subprocess
 import sys
 
@@ -76,6 +77,7 @@ def test_a_handler_of_signals_that_interrupts_a_send_cannot_wait_and_is_told_wha
         assert delivery.result().offset == 0
 
 
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="servers cannot run here")
 def test_what_the_application_registers_for_its_end_can_still_close_and_deliver() -> None:
     """Though it was registered before the SDK was used for the first time."""
     run = subprocess.run([sys.executable, "-c", AT_EXIT], check=True, timeout=60, capture_output=True)
