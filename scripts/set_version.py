@@ -20,6 +20,7 @@ FILES = (
     "deploy/docker/Dockerfile",
     "deploy/docker/compose.yaml",
     "deploy/helm/streamkeep/Chart.yaml",
+    "deploy/k8s/README.md",
     "deploy/k8s/overlays/dev/kustomization.yaml",
     "deploy/k8s/overlays/production/kustomization.yaml",
     "docs/guides/installation.md",
