@@ -32,6 +32,7 @@ push: chart ## Build the image, and upload it and the chart; needs docker and he
 
 check-tag:
 	@test "$$TAG" = "v$(VERSION)" || { echo "the tag is $$TAG, but the version is $(VERSION)"; exit 1; }
+	@grep -q "^## $(VERSION)\b" CHANGELOG.md || { echo "CHANGELOG.md has no section for $(VERSION)"; exit 1; }
 
 .servers/actionlint/bin/actionlint:
 	MAMBA_ROOT_PREFIX=.servers/actionlint-cache micromamba create -qy -p "$(CURDIR)/.servers/actionlint" --override-channels -c conda-forge actionlint

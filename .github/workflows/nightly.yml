@@ -20,7 +20,10 @@ jobs:
         goal:
           - sim SEEDS=5000 FROM=${{ github.run_number }}0000
           - trial NAME=mutants
-          - trial NAME=drills SEED=${{ github.run_number }}
+          - trial NAME=drills SEED=${{ github.run_number }} PART=1/4
+          - trial NAME=drills SEED=${{ github.run_number }} PART=2/4
+          - trial NAME=drills SEED=${{ github.run_number }} PART=3/4
+          - trial NAME=drills SEED=${{ github.run_number }} PART=4/4
     steps:
       - uses: actions/checkout@v5
         with:

@@ -52,7 +52,7 @@ jobs:
       - uses: pypa/gh-action-pypi-publish@release/v1
 
   image-and-chart:
-    needs: wheels
+    needs: pypi
     runs-on: ubuntu-latest
     permissions:
       contents: read
@@ -68,7 +68,9 @@ jobs:
       - run: make push REGISTRY="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"
 
   site:
-    needs: wheels
+    needs: pypi
+    # A pre-release, such as v0.3.0rc1, does not replace the manual.
+    if: ${{ !contains(github.ref_name, 'a') && !contains(github.ref_name, 'b') && !contains(github.ref_name, 'rc') && !contains(github.ref_name, 'dev') }}
     runs-on: ubuntu-latest
     environment: github-pages
     permissions:
