@@ -45,7 +45,7 @@ def tier() -> None:
     "--delete-delay",
     "delete_delay_ms",
     metavar="DURATION",
-    type=Milliseconds(_MAX_DELAY_MS),
+    callback=Milliseconds(_MAX_DELAY_MS),
     help="How long backups and deleted topics can be restored, such as 30d.  "
     "[default: unchanged, initially 7d]",
 )

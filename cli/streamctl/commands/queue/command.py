@@ -51,7 +51,7 @@ def definition_options(function: F) -> F:
             "--delay",
             "delay_ms",
             metavar="DURATION",
-            type=Milliseconds(365 * 86_400_000),
+            callback=Milliseconds(365 * 86_400_000),
             help="Make each record due this long after its timestamp, such as 30s. "
             "With 0, producers schedule by timestamp.",
         ),
