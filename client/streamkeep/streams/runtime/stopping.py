@@ -19,7 +19,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 GRACE_S = 5.0
-"""How long a stopped application goes on waiting, so that it can still commit if the wait is a short one."""
+"""How long a stopped application continues to wait, so that it can still commit if the wait is short."""
 _CHECK_S = 0.1
 
 
