@@ -13,6 +13,7 @@ from streamctl.shapes import SHAPES
 from tests.support.cli.conforming import faults
 from tests.support.cli.program import TIMEOUT_S
 
+STILL_RUNNING = "Stop it first.*until its session times out"
 PROGRAM = """
 from streamkeep.streams import App
 app = App("seen", commit_interval="1h")
@@ -42,7 +43,7 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
             for line in (b"a\n", b"b\n"):
                 streamctl.produce("seen-in", line)
                 assert run.stdout.readline() == line
-            assert re.search("Stop it first.*times out", streamctl("streams", "reset", "seen", expect=1).err)
+            assert re.search(STILL_RUNNING, streamctl("streams", "reset", "seen", expect=1).err)
             assert listed() == [("running", ["seen-in"])]
         finally:
             run.send_signal(signal.SIGINT)
