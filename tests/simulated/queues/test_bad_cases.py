@@ -60,6 +60,18 @@ def test_records_that_retention_takes_are_counted_and_logged(caplog):
     assert "queue q never finished 5 records of t-0" in caplog.text
 
 
+def test_a_new_queue_reports_no_problem_with_records_that_were_deleted_before_it():
+    async def story(world):
+        await world.send(numbered(10))
+        (await world.admin.delete_records({("t", 0): 6})).values_or_raise()
+        await world.admin.create_queue("late", topic="t")
+        for _ in range(20):
+            assert (await world.admin.describe_queue("late")).problems == []
+        assert (await world.admin.describe_queue("late")).backlog == 4
+
+    on_cluster(story)
+
+
 def test_a_job_stays_leased_while_its_dead_letter_cannot_be_written(caplog):
     async def story(world):
         await world.admin.create_topic("q.dead", partitions=1, settings={"cleanup_policy": "compact"})

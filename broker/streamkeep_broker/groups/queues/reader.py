@@ -317,8 +317,10 @@ class TopicReader:
                 self._take_ahead(source, list(_frames(fetched, source.fetch_from.offset, decoded)))
         except StreamkeepError as error:
             must_locate = isinstance(error, OffsetOutOfRangeError) and subscription != source.refetch
+            earlier_problem = source.problem
             self._failed(source, error)
-            if must_locate:
+            if must_locate:  # This is normal after retention, and a problem only if locating does not help.
+                source.problem = earlier_problem
                 self._relocate(source)
             return
         source.problem, source.is_verified, source.end_offset = "", True, fetched.last_stable_offset
@@ -371,6 +373,7 @@ class TopicReader:
             start, end = await self._look_up_bounds(source, cursor.leader_epoch)
         except StreamkeepError as error:
             _logger.debug("could not look up the offsets of a queue's partition, will retry: %s", error)
+            source.problem = error.message
         else:
             is_current = self.sources.get(source.partition) is source
             if is_current and self._listener.cursor(source.partition) == cursor:
@@ -378,6 +381,8 @@ class TopicReader:
                     self._listener.log_start_moved(source.partition, start)
                 elif end.offset < cursor.offset or end.leader_epoch < cursor.leader_epoch:
                     self._listener.truncated(source.partition, Cursor(min(end[0], cursor[0]), end[1]))
+                else:
+                    source.problem = f"its leader refuses offset {cursor.offset}"
         source.is_locating = False
         self._retry_soon()
 
