@@ -7,10 +7,12 @@ from threading import Event
 import pytest
 
 from streamkeep.blocking import Producer
+from streamkeep.errors import TimedOutError
 from streamkeep.streams import App, NotReadyError
 from streamkeep.streams.runtime import directory, run, session
 from streamkeep.streams.runtime.ending import Ending
 from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.runtime.worker import Worker
 from tests.integration.test_streams import cluster, running, send, topic, until
 
 __all__ = ["cluster", "topic"]
@@ -96,6 +98,19 @@ def test_it_ends_while_a_function_queries_a_table_that_cannot_be_restored(cluste
     app.stream(questions, value=str).map(lambda key: asked.set() or counts.get(key))
     send(cluster, questions, "a")
     assert stop_while_waiting(cluster, app, asked.is_set, outage.ended.set).commits <= 1
+
+
+def test_it_says_so_if_its_last_commit_fails(cluster, topic, monkeypatch, caplog):
+    def commit(_worker):
+        app.stop()
+        raise TimedOutError("no broker answered")
+
+    send(cluster, topic, "x", keys=[b"a"])
+    app, _ = counting(topic)
+    with monkeypatch.context() as patch:
+        patch.setattr(Worker, "commit", commit)
+        app.run(cluster.bootstrap, until="end")
+    assert "may not be committed" in caplog.text and "is resuming" not in caplog.text
 
 
 def test_the_search_for_the_owner_of_a_key_gives_up(cluster, topic, monkeypatch):

@@ -162,7 +162,8 @@ class App:
         metrics.
 
         With `until="end"`, it processes the records that are in the input topics now, closes all windows, and
-        returns. If a signal stops it before that, it commits and raises StoppedError.
+        returns. If a signal stops it before that, it commits and raises StoppedError. If the commit of a
+        stopped application fails, it logs a warning, and the next run resumes from the last commit.
 
         Raises TopologyError, ProcessingError, StateError, or the SDK's errors. If the cluster becomes
         unavailable after the start, the application waits for it. `tls` and `credentials` are the same as for

@@ -115,9 +115,21 @@ class Run:
             except errors.StreamkeepError as error:
                 if not self._can_resume(error, deployment):
                     raise
-                _logger.warning("'%s' is resuming from its last commit: %s", self._graph.app, error.message)
-                on_loop(self._client.clock.sleep, _REJOIN_S)
+                self._report_interruption(error)
         return False
+
+    def _report_interruption(self, error: errors.StreamkeepError) -> None:
+        app = self._graph.app
+        if not self._stopping.is_set():
+            _logger.warning("'%s' is resuming from its last commit: %s", app, error.message)
+            on_loop(self._client.clock.sleep, _REJOIN_S)
+        if self._stopping.is_set():
+            _logger.warning(
+                "'%s' has stopped, and its latest work may not be committed; "
+                "its next run resumes from its last commit: %s",
+                app,
+                error.message,
+            )
 
     def _can_resume(self, error: errors.StreamkeepError, deployment: Deployment) -> bool:
         if isinstance(error, errors.UnknownTopicError) and deployment.chosen_topics.forget():
