@@ -19,6 +19,14 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 RELEASES = [archive.parent for archive in Path(__file__).parent.glob("*/tier.tar.xz")]
 
+before_bucket_recovery = pytest.mark.parametrize(
+    "bucket",
+    [each for each in RELEASES if each.name in ("level-14", "0.2.0")],
+    ids=lambda each: each.name,
+    indirect=True,
+)
+"""Selects the releases whose directories do not name their bucket."""
+
 
 @pytest.fixture(params=RELEASES, ids=lambda release: release.name)
 def bucket(request, tmp_path):
@@ -50,6 +58,7 @@ async def test_a_released_journal_brings_back_what_a_power_cut_took_from_the_seg
         assert await values(cluster.bootstrap) == BACKED_UP + LATER
 
 
+@before_bucket_recovery
 async def test_a_released_cluster_that_is_recovered_waits_until_it_is_told_where_its_bucket_is(
     bucket, tmp_path
 ):
@@ -64,6 +73,7 @@ async def test_a_released_cluster_that_is_recovered_waits_until_it_is_told_where
         assert await values(cluster.bootstrap) == BACKED_UP + LATER
 
 
+@before_bucket_recovery
 @pytest.mark.parametrize("was_tiered", [True, False])
 async def test_a_rebuild_from_released_logs_counts_no_record_as_deleted_until_it_is_told(
     bucket, tmp_path, was_tiered
