@@ -237,7 +237,7 @@ def _reset_target(
     if shift_by is not None:
         return Target(None, shift_by)
     ((option, text),) = given.items()
-    return Target(parse_position(text, option))
+    return Target(parse_position(text, option, discards=True))
 
 
 @group.command()

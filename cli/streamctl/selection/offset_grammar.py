@@ -22,20 +22,19 @@ from enum import Enum
 
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.settings.durations import parse_duration_ms
+from streamkeep_common.settings.moments import parse_moment
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _YEAR_MS = 31_556_952_000
-_CLOCK_BEFORE = re.compile(r"[T ]\d\d(:\d\d)?$|[T ][\d:.]+[+-]\d\d$")
+_CLOCK_BEFORE = re.compile(r"([T ]|\d{4}-?\d\d-?\d\d[^\d:])(\d\d(:\d\d)?|[\d:.]+[+-]\d\d)$")
 _CLOCK_AFTER = re.compile(r"\d\d(?!\d)")
 _TIME_OF_DAY = re.compile(r"@?\d{1,2}:\d\d(:\d\d(\.\d+)?)?\s*([Zz]|[AaPp][Mm]|[+-]\d\d(:?\d\d)?)?")
 _PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d.*|(\d+(ms|[smhdw]))+")
 _NAMES = {"start": "start", "beginning": "start", "earliest": "start", "end": "end", "latest": "end"}
 MAX_OFFSET = 2**63 - 1
+_LIKELY_MS = range(10**12, 10**13)
+"""The years 2001 to 2286. Any other number is more likely in another unit, or a date such as 20130131."""
 _OTHER_UNITS = {"seconds": range(10**9, 10**10), "microseconds": range(10**15, 10**16)}
-"""The Unix times of the years 2001 to 2286 in seconds and in microseconds.
-
-A timestamp in one of these ranges was probably not meant as milliseconds.
-"""
 
 
 class OffsetSyntaxError(ValueError):
@@ -110,22 +109,31 @@ def since(text: str) -> str:
 
 def unit_question(wanted: OffsetRange, text: str) -> str | None:
     """Return a warning if a timestamp in `text` looks like something other than ms since 1970."""
-    for position in (wanted.start, wanted.stop):
-        if (
-            position is not None
-            and position.kind is Kind.TIME
-            and str(position.value) in re.findall(r"(?<=@)\d+\b(?!-)", text)
-        ):
-            for unit, ours in _OTHER_UNITS.items():
-                if position.value in ours:
-                    year = 1970 + position.value // _YEAR_MS
-                    return f"{position.value} ms since 1970 is in the year {year}: is it in {unit}?"
-            if 0 < position.value < _OTHER_UNITS["seconds"].start:
-                return (
-                    f"{position.value} ms since 1970 is in January 1970: "
-                    "write a date as 2013-01-31, and a time ago as 1h30m"
-                )
-    return None
+    return next((_question(number) for number in _unlikely_numbers(wanted, text)), None)
+
+
+def refuse_far_future(wanted: OffsetRange, text: str) -> None:
+    """Raise OffsetSyntaxError for a timestamp that is too large to be meant as ms since 1970.
+
+    It lies after every record, so a command that deletes or skips up to it would take them all.
+    """
+    for number in _unlikely_numbers(wanted, text):
+        if number >= _LIKELY_MS.stop:
+            raise OffsetSyntaxError(f"{_question(number)} To pass all records, use `end`.")
+
+
+def _unlikely_numbers(wanted: OffsetRange, text: str) -> list[int]:
+    written = {int(digits) for digits in re.findall(r"(?<=@)\d{1,19}\b(?!-)", text)}
+    times_ms = [each.value for each in (wanted.start, wanted.stop) if each and each.kind is Kind.TIME]
+    return [each for each in times_ms if each in written and each != 0 and each not in _LIKELY_MS]
+
+
+def _question(number: int) -> str:
+    meaning = f"{number} ms since 1970 is in the year {1970 + number // _YEAR_MS}"
+    for unit, numbers in _OTHER_UNITS.items():
+        if number in numbers:
+            return f"{meaning}: is it in {unit}?"
+    return f"{meaning}: write a date as 2013-01-31T08:00, and a time ago as 1h30m."
 
 
 def _refuse_time_of_day(text: str) -> None:
@@ -182,12 +190,11 @@ def _parse_time_ms(text: str, now_ms: int) -> int:
     if text.startswith("-"):
         return now_ms - duration_ms(text[1:])
     try:
-        moment = datetime.fromisoformat(text)
+        moment = parse_moment(text)
     except ValueError:
         raise OffsetSyntaxError(
             f"'@{text}' is not a time: use @1357034400000 (ms), @2013-01-31, @2013-01-31T08:00:00Z or @-1h"
         ) from None
-    moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
     return (moment - _EPOCH) // timedelta(milliseconds=1)
 
 

@@ -15,9 +15,12 @@ if TYPE_CHECKING:
     from streamctl.selection.offset_grammar import OffsetRange, Position
 
 
-def parse_position(text: str, option: str) -> Position:
-    """Parse one position in a partition, such as an offset or `end`. Raises BadParameter for a range."""
-    wanted = _parsed(text, None, option)
+def parse_position(text: str, option: str, *, discards: bool = False) -> Position:
+    """Parse one position in a partition, such as an offset or `end`. Raises BadParameter for a range.
+
+    `discards` says that the command deletes or skips the records before the position.
+    """
+    wanted = _parsed(text, None, option, discards=discards)
     if wanted.stop is not None:
         raise click.BadParameter(f"'{text}' is a range; expected a single position", param_hint=option)
     return wanted.start
@@ -35,13 +38,15 @@ def parse_range(offset: str, since: str | None, until: str | None) -> OffsetRang
     return _parsed(start, until, ", ".join(options))
 
 
-def _parsed(start: str, until: str | None, options: str) -> OffsetRange:
+def _parsed(start: str, until: str | None, options: str, *, discards: bool = False) -> OffsetRange:
     """Parse a range, and warn on stderr if a timestamp appears to be in another unit."""
     from streamctl.selection import offset_grammar as grammar
     from streamkeep_common.seams.real.clock import RealClock
 
     try:
         wanted = grammar.parse_span(start, until, now_ms=RealClock().now_ms())
+        if discards:
+            grammar.refuse_far_future(wanted, start)
     except grammar.OffsetSyntaxError as error:
         raise click.BadParameter(str(error), param_hint=options) from error
     if question := grammar.unit_question(wanted, f"{start} {until or ''}"):

@@ -9,6 +9,7 @@ from typing import TypeAlias
 from streamkeep.user_values import whole_number
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
+from streamkeep_common.settings.moments import parse_moment
 
 Duration: TypeAlias = str | timedelta
 """A timedelta, or whole numbers with the units ms, s, m, h, d and w: "500ms", "1h30m", "7d"."""
@@ -53,7 +54,7 @@ def instant_ms(given: object) -> int:
     """Convert an `Instant` to milliseconds since 1970. Raises TypeError or ValueError if it is invalid or
     outside the range of record timestamps."""
     if isinstance(given, str):
-        given = datetime.fromisoformat(given)
+        given = parse_moment(given)
     if isinstance(given, datetime):
         given = ((given if given.tzinfo else given.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
     if not isinstance(given, int) and (number := whole_number(given)) is not None:

@@ -99,6 +99,21 @@ def test_a_time_that_no_record_can_have_is_a_usage_error(where: str) -> None:
     assert "Invalid value for --offset" in told("consume", "t", "-O", where).stderr
 
 
+@pytest.mark.parametrize("when", ["@20260101000000", "@202601010000000", "@1700000000000000"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "records delete t --yes --before",
+        "group reset g t --yes --to-datetime",
+        "queue create q --topic t --start",
+    ],
+)
+def test_no_records_are_deleted_or_skipped_up_to_a_number_that_cannot_be_milliseconds(
+    command: str, when: str
+) -> None:
+    assert "ms since 1970 is in the year" in told(*command.split(), when).stderr
+
+
 def test_a_setting_that_is_set_and_unset_is_a_usage_error() -> None:
     changes = ("--set", "retention_ms=1d", "--unset", "retention_ms")
     assert "--set and --unset retention_ms" in told("topic", "alter", "t", *changes).stderr

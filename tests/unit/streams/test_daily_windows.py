@@ -54,3 +54,8 @@ def test_an_unknown_zone_is_refused(zone):
 
 def test_the_zone_can_be_a_zoneinfo():
     assert daily(ZoneInfo("Europe/Berlin")) == daily("Europe/Berlin")
+
+
+@pytest.mark.parametrize("zone", ["+02:00", "-05:00", "+0530"])
+def test_a_date_with_a_zone_is_the_midnight_of_that_zone(zone):
+    assert instant_ms(f"2024-01-01{zone}") == instant_ms(f"2024-01-01T00:00{zone}")

@@ -114,7 +114,7 @@ def _start_question(text: str) -> OffsetQuestion:
     from streamctl.selection.offset_grammar import Kind
     from streamkeep import AtTime
 
-    position = parse_position(text, "--start")
+    position = parse_position(text, "--start", discards=True)
     if position.kind is Kind.TIME:
         return AtTime(position.value)
     if position.kind not in (Kind.START, Kind.END):

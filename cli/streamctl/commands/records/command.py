@@ -115,7 +115,7 @@ def delete(
     )
     from streamctl.connection import ask
 
-    position = parse_position(before, "--before")
+    position = parse_position(before, "--before", discards=True)
     planned = ask(invocation, lambda cluster: plan_deletions(cluster, names, position))
     done: list[Deletion] = planned
     if not dry_run and any(each.records for each in planned):

@@ -19,7 +19,7 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import Reset, Target, apply_resets, plan_resets, resets_table
 from streamctl.reports.groups import GroupView, describe_group, lag_table, members_table, state_text
-from streamctl.selection.offset_grammar import parse_offsets
+from streamctl.selection.offset_grammar import parse_offsets, refuse_far_future
 
 _ICON = "M9 11a3 3 0 1 0 0-7 3 3 0 0 0 0 7M2 20c0-8 14-8 14 0M16 4c4 1 4 6 0 7M19 15c2 1 3 3 3 5"
 _SHIFT = re.compile(r"[-+]?[0-9]{1,18}")
@@ -90,6 +90,7 @@ def _target(visit: Visit) -> Target:
             raise CommandError(f"the shift must be a whole number, not '{shift[:40]}'", ExitCode.USAGE)
         return Target(None, int(shift))
     wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
+    refuse_far_future(wanted, position)
     if wanted.stop is not None:
         raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
     return Target(wanted.start)

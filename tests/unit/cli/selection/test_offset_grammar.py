@@ -41,6 +41,9 @@ START, END = Position(Kind.START), Position(Kind.END)
         ("@-250ms", Position(Kind.TIME, NOW_MS - 250)),
         ("1h30m", Position(Kind.TIME, NOW_MS - 5_400_000)),
         ("2013-01-01", Position(Kind.TIME, 1_356_998_400_000)),
+        ("2013-01-01-10:00", Position(Kind.TIME, 1_357_034_400_000)),
+        ("2013-01-01t10:00:00", Position(Kind.TIME, 1_357_034_400_000)),
+        ("@20130101_05:00-05:00", Position(Kind.TIME, 1_357_034_400_000)),
     ],
 )
 def test_a_single_position_says_where_to_start(text: str, expected: Position) -> None:
@@ -51,6 +54,7 @@ def test_a_single_position_says_where_to_start(text: str, expected: Position) ->
     ("text", "expected"),
     [
         ("10:20", OffsetRange(Position(Kind.OFFSET, 10), Position(Kind.OFFSET, 20))),
+        ("2013-01-01:20", OffsetRange(Position(Kind.TIME, 1_356_998_400_000), Position(Kind.OFFSET, 20))),
         (":20", OffsetRange(START, Position(Kind.OFFSET, 20))),
         ("10:", OffsetRange(Position(Kind.OFFSET, 10), END)),
         (":", OffsetRange(START, END)),
@@ -76,6 +80,11 @@ def test_a_range_also_says_where_to_stop(text: str, expected: OffsetRange) -> No
 def test_anything_else_is_refused_with_the_grammar(text: str) -> None:
     with pytest.raises(OffsetSyntaxError, match=r"use "):
         parse_offsets(text, now_ms=NOW_MS)
+
+
+@pytest.mark.parametrize("text", ["2013-01-01+02:00", "@2013-01-01+02", "@20130101+0200"])
+def test_a_zone_is_not_taken_for_a_time_of_day(text: str) -> None:
+    assert parse_offsets(text, now_ms=NOW_MS) == parse_offsets("2012-12-31T22:00", now_ms=NOW_MS)
 
 
 def test_a_time_is_one_that_a_record_can_have() -> None:
@@ -196,6 +205,8 @@ def test_since_takes_a_range_of_times_and_none_of_offsets() -> None:
         ("1970-02-01", None),
         ("@0", None),
         ("@20261231", "write a date"),
+        ("@202612310800", "1976: write a date"),
+        ("@20261231080000", "2612: write a date"),
         ("start:@3600", "a time ago"),
         ("1970-01-01T00:00:00.001", None),
     ],

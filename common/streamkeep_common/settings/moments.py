@@ -1,0 +1,15 @@
+"""Parses the dates and times that users write in options and in Streams."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+
+_DATE_WITH_ZONE = re.compile(r"^(\d{4}-?\d\d-?\d\d)([+-]\d\d(:?\d\d)?)$", re.ASCII)
+"""A date with a UTC offset, as XML Schema writes it. `fromisoformat` takes the offset for a time of day."""
+
+
+def parse_moment(text: str) -> datetime:
+    """Parse ISO 8601 text, in UTC unless it has a zone. A date means its midnight. Raises ValueError."""
+    moment = datetime.fromisoformat(_DATE_WITH_ZONE.sub(r"\1T00:00\2", text))
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
