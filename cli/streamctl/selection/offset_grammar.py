@@ -26,8 +26,8 @@ from streamkeep_common.settings.moments import parse_moment
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _YEAR_MS = 31_556_952_000
-_CLOCK_BEFORE = re.compile(r"([T ]|\d{4}-?\d\d-?\d\d[^\d:])(\d\d(:\d\d)?|[\d:.]+[+-]\d\d)$")
-_CLOCK_AFTER = re.compile(r"\d\d(?!\d)")
+_CLOCK_BEFORE = re.compile(r"([T ]|\d{4}-?\d\d-?\d\d[^\d:])\s*(\d\d?(:\d\d?)?|[\d:.,]+[^:]*[+-]\d\d?)$")
+_CLOCK_AFTER = re.compile(r"\d\d?(?!\d)")
 _TIME_OF_DAY = re.compile(r"@?\d{1,2}:\d\d(:\d\d(\.\d+)?)?\s*([Zz]|[AaPp][Mm]|[+-]\d\d(:?\d\d)?)?")
 _PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d.*|(\d+(ms|[smhdw]))+")
 _NAMES = {"start": "start", "beginning": "start", "earliest": "start", "end": "end", "latest": "end"}

@@ -7,9 +7,13 @@ from datetime import UTC, datetime
 
 _DATE_WITH_ZONE = re.compile(r"^(\d{4}-?\d\d-?\d\d)([+-]\d\d(:?\d\d)?)$", re.ASCII)
 """A date with a UTC offset, as XML Schema writes it. `fromisoformat` takes the offset for a time of day."""
+_FRACTION_WITHOUT_SECONDS = re.compile(r"(\d{4}-?\d\d-?\d\d\D|.*[T ])\d\d(:?\d\d)?[.,]", re.ASCII)
+"""A time such as 08.30, whose fraction `fromisoformat` takes for one of a second."""
 
 
 def parse_moment(text: str) -> datetime:
     """Parse ISO 8601 text, in UTC unless it has a zone. A date means its midnight. Raises ValueError."""
+    if _FRACTION_WITHOUT_SECONDS.match(text):
+        raise ValueError(f"only seconds can have a fraction, so write the time as 08:30:00, not {text!r}")
     moment = datetime.fromisoformat(_DATE_WITH_ZONE.sub(r"\1T00:00\2", text))
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

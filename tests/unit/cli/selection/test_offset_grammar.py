@@ -41,6 +41,8 @@ START, END = Position(Kind.START), Position(Kind.END)
         ("@-250ms", Position(Kind.TIME, NOW_MS - 250)),
         ("1h30m", Position(Kind.TIME, NOW_MS - 5_400_000)),
         ("2013-01-01", Position(Kind.TIME, 1_356_998_400_000)),
+        ("2013-01-01 12:00:00 +02:00", Position(Kind.TIME, 1_357_034_400_000)),
+        ("2013-01-01T10:00:00.250", Position(Kind.TIME, 1_357_034_400_250)),
         ("2013-01-01-10:00", Position(Kind.TIME, 1_357_034_400_000)),
         ("2013-01-01t10:00:00", Position(Kind.TIME, 1_357_034_400_000)),
         ("@20130101_05:00-05:00", Position(Kind.TIME, 1_357_034_400_000)),
@@ -85,6 +87,17 @@ def test_anything_else_is_refused_with_the_grammar(text: str) -> None:
 @pytest.mark.parametrize("text", ["2013-01-01+02:00", "@2013-01-01+02", "@20130101+0200"])
 def test_a_zone_is_not_taken_for_a_time_of_day(text: str) -> None:
     assert parse_offsets(text, now_ms=NOW_MS) == parse_offsets("2012-12-31T22:00", now_ms=NOW_MS)
+
+
+@pytest.mark.parametrize("separator", ["T", "t", " ", "_", "  ", ", "])
+@pytest.mark.parametrize("clock", ["08:30", "8:30", "08.30", "08:30:00", "08:30:0", "08:30.0", "08:30:00,0"])
+@pytest.mark.parametrize("zone", ["+02:00", " +02:00", "+2:00", " +0200", " UTC+02:00", "+02:0"])
+def test_a_written_time_is_read_right_or_refused_and_never_taken_for_a_range(separator, clock, zone) -> None:
+    try:
+        wanted = parse_offsets(f"2013-01-01{separator}{clock}{zone}", now_ms=NOW_MS)
+    except OffsetSyntaxError:
+        return
+    assert wanted == parse_offsets("2013-01-01T06:30", now_ms=NOW_MS)
 
 
 def test_a_time_is_one_that_a_record_can_have() -> None:
