@@ -13,7 +13,10 @@ _FRACTION_WITHOUT_SECONDS = re.compile(r"(\d{4}-?\d\d-?\d\d\D|.*[T ])\d\d(:?\d\d
 
 def parse_moment(text: str) -> datetime:
     """Parse ISO 8601 text, in UTC unless it has a zone. A date means its midnight. Raises ValueError."""
-    if _FRACTION_WITHOUT_SECONDS.match(text):
-        raise ValueError(f"only seconds can have a fraction, so write the time as 08:30:00, not {text!r}")
-    moment = datetime.fromisoformat(_DATE_WITH_ZONE.sub(r"\1T00:00\2", text))
+    if text[13:17:3] != "::":  # Streams calls this for each record, and a time with seconds needs no check.
+        if _FRACTION_WITHOUT_SECONDS.match(text):
+            raise ValueError(f"only seconds can have a fraction, so write the time as 08:30:00, not {text!r}")
+        if found := _DATE_WITH_ZONE.match(text):
+            text = f"{found[1]}T00:00{found[2]}"
+    moment = datetime.fromisoformat(text)
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
