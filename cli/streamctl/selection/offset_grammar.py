@@ -32,6 +32,7 @@ _TIME_OF_DAY = re.compile(r"@?\d{1,2}:\d\d(:\d\d(\.\d+)?)?\s*([Zz]|[AaPp][Mm]|[+
 _PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d.*|(\d+(ms|[smhdw]))+")
 _NAMES = {"start": "start", "beginning": "start", "earliest": "start", "end": "end", "latest": "end"}
 MAX_OFFSET = 2**63 - 1
+_MAX_CHARACTERS = 200
 _LIKELY_MS = range(10**12, 10**13)
 """The years 2001 to 2286. Any other number is more likely in another unit, or a date such as 20130131."""
 _OTHER_UNITS = {"seconds": range(10**9, 10**10), "microseconds": range(10**15, 10**16)}
@@ -72,6 +73,8 @@ class OffsetRange:
 
 def parse_offsets(text: str, *, now_ms: int) -> OffsetRange:
     """Parse a position or a range. Raises OffsetSyntaxError."""
+    if len(text.strip()) > _MAX_CHARACTERS:
+        raise OffsetSyntaxError(f"'{text[:40]}...' is too long: use at most {_MAX_CHARACTERS} characters")
     if text.startswith("@"):
         _refuse_time_of_day(text)
     first, colon, last = _split(text.strip())

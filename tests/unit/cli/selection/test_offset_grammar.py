@@ -100,6 +100,12 @@ def test_a_written_time_is_read_right_or_refused_and_never_taken_for_a_range(sep
     assert wanted == parse_offsets("2013-01-01T06:30", now_ms=NOW_MS)
 
 
+@pytest.mark.parametrize("filler", ["1", " "])
+def test_a_long_text_is_refused_before_it_is_searched(filler: str) -> None:
+    with pytest.raises(OffsetSyntaxError, match="too long"):
+        parse_offsets(f"2013-01-01T{filler * 1_000}:", now_ms=NOW_MS)
+
+
 def test_a_time_is_one_that_a_record_can_have() -> None:
     assert parse_offsets("@-99999w", now_ms=NOW_MS).start == Position(Kind.TIME, 0)
     assert parse_offsets("@1850-01-01", now_ms=NOW_MS).start == Position(Kind.TIME, 0)
