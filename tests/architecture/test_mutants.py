@@ -9,7 +9,7 @@ import inspect
 import re
 import sys
 from functools import cache
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -56,6 +56,8 @@ def is_used(owner, name):
 
 
 def accepts_the_same_arguments(original, replacement):
+    if isinstance(replacement, AsyncMock):  # Python 3.11.2 cannot find its signature.
+        replacement = replacement.__call__
     parameters = inspect.signature(original).parameters.values()
     positional = [None for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
     named = {each.name: None for each in parameters if each.kind is each.KEYWORD_ONLY}
