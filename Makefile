@@ -12,7 +12,7 @@ PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	test-sdk clean
+	test-sdk released-tests clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -45,6 +45,10 @@ test-all: test ## Also run the slow suites: simulations and clusters of real pro
 
 test-sdk: setup ## Run the SDK's tests that need no server, as on macOS and Windows
 	$(PYTEST) -m 'not process' $(addprefix tests/unit/sdk/,admin blocking client consumer producer records)
+
+# ONLY is `quick`, which CI runs, or paths. RELEASE is another commit for the tests, CHECKOUT another folder for the code.
+released-tests: setup ## Run the last release's tests, unchanged, on today's code; needs micromamba (ONLY, RELEASE, CHECKOUT)
+	@$(BIN)/python -m tests.compat.gate $(ONLY) $(if $(CHECKOUT),--checkout "$(CHECKOUT)")
 
 check: setup ## Check formatting, lint, types, import rules and generated stubs
 	$(BIN)/ruff format --check $(CODE)

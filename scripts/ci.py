@@ -55,8 +55,9 @@ STEPS = (
         is_background=True,
     ),
     Step("processes", f"{PYTEST} -n auto -m 'slow and not virtual_time'", ("fast",)),
+    Step("released", "make released-tests ONLY=quick", ("processes",)),
     # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
-    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS} {DJANGO_TEST}", ("processes",)),
+    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS} {DJANGO_TEST}", ("released",)),
     Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),
     Step("kafka-tools", "make kafka-tools", ("bucket",)),
     Step("benchmarks", "make trial NAME=benchmarks", ("kafka-tools",)),

@@ -26,6 +26,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: make check
       - run: make test-all
+      - run: make released-tests ONLY=quick
       - run: make site
 
   sdk:

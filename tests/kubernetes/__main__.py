@@ -116,7 +116,7 @@ def _cluster() -> Iterator[Cluster | None]:
             pool.submit(kubernetes.up).result()
             kubernetes.load(archive.result())
         if "release" in CHOSEN:
-            kubernetes.load(builder.build(changes.RELEASE_TAG, changes.unpack_release(RELEASE_FOLDER)))
+            kubernetes.load(builder.build(changes.LAST_VERSION, changes.unpack_release(RELEASE_FOLDER)))
         if "versions" in CHOSEN:
             kubernetes.load(builder.build_with_lower_level(TAG, changes.LOWER_TAG))
         whole, own = builder.size_mib(TAG)

@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from pathlib import Path
 
 from tests.kubernetes import certificates, replicas
 from tests.kubernetes.client import Client
 from tests.kubernetes.cluster import NAMESPACE, Cluster, KubectlError, OwnKubernetes, log_of, say
 from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, OVERLAYS, ROOT, TAG, apply, clean
+from tests.support.release import LAST_RELEASE, LAST_VERSION, unpack
 
 LOWER_TAG = "lower"
 """Of the image whose highest feature level is one less."""
-RELEASE, RELEASE_TAG = "7c3a2ed2", "0.2.0"
-"""The commit and the version of the last release."""
 
 
 def unpack_release(folder: Path) -> Path:
-    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-    folder.mkdir(exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    return folder
+    return unpack(LAST_RELEASE, folder)
 
 
 def leave_release(cluster: Cluster, client: Client) -> None:
@@ -35,8 +30,8 @@ def leave_release(cluster: Cluster, client: Client) -> None:
         return {each["spec"]["containers"][0]["image"] for each in cluster.get("pods")["items"]}
 
     before = identities()
-    assert images() == {f"streamkeep:{RELEASE_TAG}"}
-    with client.step(f"from the production overlay of {RELEASE_TAG} to this one", ORDERLY_S):
+    assert images() == {f"streamkeep:{LAST_VERSION}"}
+    with client.step(f"from the production overlay of {LAST_VERSION} to this one", ORDERLY_S):
         apply(cluster, "production")
     assert images() == {f"streamkeep:{TAG}"}
     assert identities() == before

@@ -1,0 +1,104 @@
+"""Runs the last release's tests of public behavior, unchanged, on today's code: `make released-tests`.
+
+The variable RELEASE names another commit to take the tests from, to which no waiver applies.
+"""
+
+import argparse
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.compat.gate.waivers import is_within, problems, read_waivers
+from tests.support.release import LAST_RELEASE, LAST_VERSION, RELEASE, unpack
+from tests.support.source import ROOT
+
+HERE = Path(__file__).parent
+SUITES = (
+    "tests/unit/streams",
+    "tests/unit/testing_kit",
+    "tests/integration",
+    "tests/authorization",
+    "tests/security",
+    "tests/connectors",
+)
+QUICK = (
+    "tests/unit/streams",
+    "tests/unit/testing_kit",
+    "tests/authorization",
+    "tests/integration/cli/test_cli_shapes.py",
+    "tests/integration/cli/test_cli_sql.py",
+    "tests/integration/connect/test_schemas.py",
+    "tests/integration/test_admin.py",
+    "tests/integration/test_blocking.py",
+    "tests/security/test_tokens.py",
+)
+"""What CI runs. It should take at most four minutes on two cores."""
+FROM_RELEASE = ("tests", "docs", "examples", "pyproject.toml", "LICENSE", "*.md", "*.proto")
+PRODUCT = ("protos", "common", "client", "coordinator", "broker", "cli", "deploy", "scripts")
+
+
+def current_waivers():
+    unreleased = (ROOT / "CHANGELOG.md").read_text().partition(f"\n## {LAST_VERSION}\n")[0]
+    waivers = read_waivers((HERE / "waivers.toml").read_text(), unreleased)
+    if outside := [each.test for each in waivers if not is_within(each.test, SUITES)]:
+        raise ValueError(f"these tests are not part of the gate: {', '.join(outside)}")
+    return waivers
+
+
+def lay_out(folder, checkout):
+    """Put the release's tests, guides, examples and protos beside the product, whose files some read."""
+    ignore = shutil.ignore_patterns("__pycache__", "*.proto")
+    for name in PRODUCT:
+        shutil.copytree(checkout / name, folder / name, ignore=ignore)
+    unpack(RELEASE, folder, *FROM_RELEASE)
+    for name in (".servers", ".jars"):
+        if (ROOT / name).exists():
+            (folder / name).symlink_to(ROOT / name)
+    shutil.copy(HERE / "outcomes_plugin.py", folder)
+
+
+def run_tests(python, folder, selection, workers):
+    command = [python, "-m", "pytest", "-q", "-p", "outcomes_plugin", "--continue-on-collection-errors"]
+    command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
+    code = subprocess.run(command, cwd=folder, check=False).returncode
+    if code not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
+        raise SystemExit(f"pytest could not run {' '.join(selection)} of {RELEASE} (status {code})")
+    return json.loads((folder / "outcomes.json").read_text())
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.compat.gate", description=__doc__)
+    parser.add_argument("only", nargs="*", help="`quick`, or the release's folders, files or tests")
+    parser.add_argument("--checkout", type=Path, help="test another checkout's code, after its `make setup`")
+    parser.add_argument("--workers", default="auto", help="the number of pytest processes")
+    options = parser.parse_args()
+    selection = QUICK if options.only == ["quick"] else [each.rstrip("/") for each in options.only] or SUITES
+    checkout = (options.checkout or ROOT).resolve()
+    try:
+        waivers = current_waivers() if (RELEASE, checkout) == (LAST_RELEASE, ROOT) else []
+    except ValueError as error:
+        raise SystemExit(f"{HERE / 'waivers.toml'}: {error}") from None
+    with tempfile.TemporaryDirectory(prefix="released-") as name:
+        folder = Path(name)
+        lay_out(folder, checkout)
+        if any(is_within(each, ["tests/connectors"]) for each in selection):
+            subprocess.run([folder / "tests/connectors/servers.sh"], check=True)
+        outcomes = run_tests(checkout / ".venv/bin/python", folder, selection, options.workers)
+    found = problems(outcomes, waivers, selection)
+    counts = Counter(
+        "waived" if outcome == "failed" and any(each.covers(test) for each in waivers) else outcome
+        for test, outcome in outcomes.items()
+    )
+    summary = ", ".join(f"{counts[each]} {each}" for each in ("passed", "failed", "waived", "skipped"))
+    print(*found, f"the tests of {RELEASE}: {summary}", sep="\n")
+    return int(bool(found))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
