@@ -10,7 +10,9 @@ import sys
 from documents import ROOT, keep
 
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPIC_SETTINGS
+from streamkeep_common.settings.issuers import ISSUER_SETTINGS
 from streamkeep_common.settings.listeners import LISTENER_SETTINGS
+from streamkeep_common.settings.table import SettingsTable
 
 DOCUMENT = ROOT / "docs/reference/settings.md"
 
@@ -42,15 +44,23 @@ balancer or another network. A listener has the same name on all servers. Config
 connected to. Servers always connect to each other through the default listener (`listen` and `advertised`).
 """
 
+ISSUERS = """\
+Brokers and coordinators can accept tokens from [several issuers](../operations/security.md#several-issuers).
+Configure each in a section such as `[broker.issuers.pods]`, with flags such as `--issuers.pods.audience`, or
+with variables such as `STREAMKEEP_BROKER_ISSUERS_PODS_AUDIENCE`. A section inherits nothing from the `oidc_`
+settings.
+"""
+
 
 def document() -> str:
     tables = [TOPIC_SETTINGS, BROKER_SETTINGS, COORDINATOR_SETTINGS]
-    return "\n".join([INTRODUCTION, *(table.document() for table in tables), _listeners()])
+    sections = [_section(LISTENER_SETTINGS, LISTENERS), _section(ISSUER_SETTINGS, ISSUERS)]
+    return "\n".join([INTRODUCTION, *(table.document() for table in tables), *sections])
 
 
-def _listeners() -> str:
-    title, _, table = LISTENER_SETTINGS.document().partition("\n\n")
-    return f"{title}\n\n{LISTENERS}\n{table}"
+def _section(settings: SettingsTable, introduction: str) -> str:
+    title, _, table = settings.document().partition("\n\n")
+    return f"{title}\n\n{introduction}\n{table}"
 
 
 def main() -> int:

@@ -676,7 +676,7 @@ SHAPES: Mapping[str, Shape] = {
     "bench consume": _bench("batch"),
     "bench latency": _bench("acknowledged", "read"),
     "cheat": [{"page": "text", "title": "text", "examples": [{"does": "text", "command": "text"}]}],
-    "whoami": {"principal": "text", "mechanism": "text"},
+    "whoami": {"principal": "text", "mechanism": "text", "groups": ["text"]},
     "version": {"<part>": "text"},
     "produce": {"topic": "text?", "acknowledged": "number", "skipped": "number"},
     "log restore": {

@@ -132,7 +132,7 @@ class Scenario:
         return [f"level {self.image.feature_level}, supported {supported_feature_level(self.image)}"]
 
     def register(self, names: list[str], options: Options) -> list[str]:
-        low, _, high = options.get("features", "1-16").partition("-")
+        low, _, high = options.get("features", "1-17").partition("-")
         request = RegisterBroker(
             broker_id=int(names[0]),
             incarnation_id=padded(options.get("incarnation", "a")),

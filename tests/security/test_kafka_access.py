@@ -32,6 +32,12 @@ ROLES = {
 ALSO_SUFFICIENT = {
     "CreateTopics": [("create", "cluster")],
     "InitProducerId": [("idempotent-write", "cluster")],
+    "DescribeConfigs": [("describe-configs", "topic"), ("alter-configs", "topic")],
+    "AlterConfigs": [("alter-configs", "topic")],
+    "IncrementalAlterConfigs": [("alter-configs", "topic")],
+    "ListConfigResources": [("describe-configs", "cluster"), ("alter-configs", "cluster")],
+    "DescribeClientQuotas": [("describe-configs", "cluster"), ("alter-configs", "cluster")],
+    "AlterClientQuotas": [("alter-configs", "cluster")],
 }
 """The alternatives that an access rule mentions in its note."""
 DENIALS = {code for code in ErrorCode if code.name.endswith("_AUTHORIZATION_FAILED")}

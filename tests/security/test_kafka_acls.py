@@ -88,6 +88,8 @@ def test_acls_map_one_to_one(secured, admin):
         binding("orders"): Acl("User:bob", "read", "topic", "orders"),
         binding("eu-", pattern="PREFIXED", what="ALL"): Acl("User:bob", "all", "topic", "eu-", prefix=True),
         binding("*", "GROUP", effect="DENY"): Acl("User:bob", "read", "group", "*", deny=True),
+        binding("g", "GROUP", what="DESCRIBE_CONFIGS"): Acl("User:bob", "describe-configs", "group", "g"),
+        binding("orders", what="ALTER_CONFIGS"): Acl("User:bob", "alter-configs", "topic", "orders"),
         binding("t", "TRANSACTIONAL_ID", what="WRITE"): Acl("User:bob", "write", "transactional-id", "t"),
         binding("kafka-cluster", "BROKER", host="10.0.0.1", what="IDEMPOTENT_WRITE"): Acl(
             "User:bob", "idempotent-write", "cluster", host="10.0.0.1"
@@ -128,10 +130,8 @@ def test_filters_select_as_in_kafka_and_delete_only_what_they_select(admin):
 
 def test_an_invalid_acl_is_refused_with_its_reason_and_the_others_are_created(admin):
     reasons = {
-        binding("orders", what="DESCRIBE_CONFIGS"): "use Describe",
-        binding("orders", what="ALTER_CONFIGS"): "use Alter",
         binding("orders", "GROUP", what="WRITE"): "an operation on a group must be",
-        binding("orders", who="Group:staff"): "must start with 'User:'",
+        binding("orders", who="Team:staff"): "must start with 'User:'",
         binding("orders", host="example.com"): "not an IP address",
         binding("mine", "BROKER", what="ALTER"): "must be kafka-cluster",
     }

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 
 from streamkeep_broker.groups.assignment import is_outdated, rebalance, release
@@ -114,16 +114,28 @@ class ConsumerGroups:
 
     # --- members ---
 
-    def join(self, request: JoinGroup, stream: MemberStream, principal: str = "", host: str = "") -> None:
+    def join(
+        self,
+        request: JoinGroup,
+        stream: MemberStream,
+        principal: str = "",
+        host: str = "",
+        principal_groups: Iterable[str] = (),
+    ) -> None:
         """Handle a join from a new or reconnecting member."""
         check_join(request)
         name, member_id = request.group, request.member_id
         group = self._store.existing_or_empty(name)
         replaced = group.instances.get(request.instance_id, member_id)
         timeout_ms = self._session_timeout_ms(request)
-        now_ms = self._retention_clock.stamp_ms()
         changes = join(
-            group, request, session_timeout_ms=timeout_ms, now_ms=now_ms, principal=principal, host=host
+            group,
+            request,
+            session_timeout_ms=timeout_ms,
+            now_ms=self._retention_clock.stamp_ms(),
+            principal=principal,
+            host=host,
+            principal_groups=self._environment.topics.groups_to_store(request.subscription, principal_groups),
         )
         self._store.write(changes)
         if not changes:  # The response has committed offsets and renews the session, so it must not be stale.
@@ -131,11 +143,8 @@ class ConsumerGroups:
         if principal and request.subscription.pattern:  # Its ACLs may have changed since it last joined.
             self._must_check_topics = True
         if replaced != member_id:
-            self._end_session(
-                name,
-                replaced,
-                FencedInstanceError(f"another process has joined {name} as {request.instance_id}"),
-            )
+            fenced = FencedInstanceError(f"another process has joined {name} as {request.instance_id}")
+            self._end_session(name, replaced, fenced)
             self._orphans.start(group)
         group, member, presence = self._find(name, member_id)
         if presence.stream is not None:
@@ -184,11 +193,20 @@ class ConsumerGroups:
             self._store.confirm_leadership()
             self._store.when_stored(respond)
 
-    def subscribe(self, group_name: str, member_id: str, subscription: Subscription) -> None:
-        """Change the member's subscription."""
+    def subscribe(
+        self,
+        group_name: str,
+        member_id: str,
+        subscription: Subscription | None,
+        principal_groups: Iterable[str] = (),
+    ) -> None:
+        """Store the member's subscription, unless it is None, and its token's groups, if they differ."""
         group, member, _ = self._find(group_name, member_id)
-        self._store.write(resubscribe(group, member, subscription))
-        self._rebalances.schedule(group)
+        wanted = member.about.subscription if subscription is None else subscription
+        stored = self._environment.topics.groups_to_store(wanted, principal_groups)
+        if wanted != member.about.subscription or stored != list(member.about.principal_groups):
+            self._store.write(resubscribe(group, member, wanted, stored))
+            self._rebalances.schedule(group)
 
     def owns(self, group_name: str, member_id: str, owned: OwnedPartitions) -> None:
         """Record which partitions the member still owns, and give those it released to their new owners."""

@@ -6,6 +6,8 @@ needs a rebalance increments the group epoch. This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from streamkeep_broker.groups.group import CONSUMER, Group, GroupKind, Member, assignment_record
 from streamkeep_broker.groups.pending_offsets import untie_idle
 from streamkeep_broker.groups.records import (
@@ -70,6 +72,7 @@ def join(
     now_ms: int,
     principal: str = "",
     host: str = "",
+    principal_groups: Sequence[str] = (),
 ) -> list[Change]:
     """Return the changes that add or update a joining member, or an empty list if it rejoins unchanged."""
     about = ConsumerMemberRecord(
@@ -82,6 +85,7 @@ def join(
         joined_ms=now_ms,
         principal=principal,
         host=host,
+        principal_groups=principal_groups,
     )
     group.check_kind(GroupKind.QUEUE if request.HasField("queue") else GroupKind.CONSUMER)
     member = group.members.get(request.member_id)
@@ -100,12 +104,15 @@ def join(
     return [*expired, raise_epoch(group), member_change(group.name, request.member_id, about)]
 
 
-def resubscribe(group: Group, member: Member, subscription: Subscription) -> list[Change]:
+def resubscribe(
+    group: Group, member: Member, subscription: Subscription, principal_groups: Sequence[str] = ()
+) -> list[Change]:
     """Return the changes that store a member's new subscription, and trigger a rebalance if it differs."""
     check_subscription(subscription)
     about = ConsumerMemberRecord()
     about.CopyFrom(member.about)
     about.subscription.CopyFrom(subscription)
+    about.principal_groups[:] = principal_groups
     return _update_member(group, member, about)
 
 
@@ -165,9 +172,17 @@ def _update_member(group: Group, member: Member, about: ConsumerMemberRecord) ->
     if about == member.about:
         return []
     changes = [member_change(group.name, member.member_id, about)]
-    if (about.subscription, about.rack) != (member.about.subscription, member.about.rack):
+    if _affects_assignment(member.about, about):
         changes.append(raise_epoch(group))
     return changes
+
+
+def _affects_assignment(old: ConsumerMemberRecord, new: ConsumerMemberRecord) -> bool:
+    return (
+        old.subscription != new.subscription
+        or old.rack != new.rack
+        or old.principal_groups != new.principal_groups
+    )
 
 
 def _replace(
@@ -184,7 +199,7 @@ def _replace(
         member_change(group.name, member_id, about),
         assignment_change(group.name, member_id, inherited),
     ]
-    if about.subscription != member.about.subscription or about.rack != member.about.rack:
+    if _affects_assignment(member.about, about):
         return [raise_epoch(group, departure=_departure(member, REPLACED, now_ms)), *changes]
     return changes
 

@@ -14,7 +14,9 @@ from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.authorization.terms import READ, TOPIC
 from streamkeep_common.errors import InvalidGroupRequestError
 from streamkeep_common.image import SECURITY_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image.features import TEAM_ACLS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_PATTERN
+from streamkeep_common.security.identity import interned
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import Subscription
 
@@ -64,9 +66,18 @@ class Topics:
         names = self._all_matched(member.subscription.pattern)
         if self._authorizer is None or not member.principal:
             return names
-        decide = self._authorizer().decide
+        decide, groups = self._authorizer().decide, interned(frozenset(member.principal_groups))
         return tuple(
-            each for each in names if decide(member.principal, member.host, READ, TOPIC, each).allowed
+            each for each in names if decide(member.principal, member.host, READ, TOPIC, each, groups).allowed
+        )
+
+    def groups_to_store(self, subscription: Subscription, principal_groups: Iterable[str]) -> list[str]:
+        """Return the groups of a member's token if `matched` needs them, and its record may have them."""
+        is_needed = subscription.pattern and self.is_restricted
+        return (
+            sorted(principal_groups)
+            if is_needed and self.image.feature_level >= TEAM_ACLS_FEATURE_LEVEL
+            else []
         )
 
     def _match(self, pattern: str) -> tuple[str, ...]:

@@ -32,19 +32,16 @@ OPERATIONS: Final = {
     7: terms.ALTER,
     8: terms.DESCRIBE,
     9: terms.CLUSTER_ACTION,
+    10: terms.DESCRIBE_CONFIGS,
+    11: terms.ALTER_CONFIGS,
     12: terms.IDEMPOTENT_WRITE,
 }
 _RESOURCE_TYPE_CODES: Final = {name: code for code, name in RESOURCE_TYPES.items()}
-_OPERATION_CODES: Final = {name: code for code, name in OPERATIONS.items()}
-_COVERED_OPERATIONS: Final = {10: ("DescribeConfigs", "Describe"), 11: ("AlterConfigs", "Alter")}
-"""Kafka's ACL operations that Streamkeep lacks, by code, each with the operation that includes it."""
+OPERATION_CODES: Final = {name: code for code, name in OPERATIONS.items()}
 
 
 def to_acl(binding: AclCreation) -> Acl:
     """Convert a Kafka ACL binding to a Streamkeep ACL. Raises ValueError if it has no valid equivalent."""
-    if binding.operation in _COVERED_OPERATIONS:
-        missing, covering = _COVERED_OPERATIONS[binding.operation]
-        raise ValueError(f"Streamkeep has no operation {missing}; use {covering}, which includes it")
     resource_type = _look_up("resource type", RESOURCE_TYPES, binding.resource_type)
     if binding.resource_pattern_type not in (LITERAL, PREFIXED):
         raise ValueError("the pattern type must be literal or prefixed")
@@ -73,7 +70,7 @@ def to_binding(acl: Acl) -> AclCreation:
         resource_pattern_type=PREFIXED if acl.prefix else LITERAL,
         principal=acl.principal,
         host=acl.host,
-        operation=_OPERATION_CODES[acl.operation],
+        operation=OPERATION_CODES[acl.operation],
         permission_type=DENY if acl.deny else ALLOW,
     )
 

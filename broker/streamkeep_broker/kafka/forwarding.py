@@ -81,7 +81,8 @@ SUCCESS: Final = Failure(ErrorCode.NONE)
 def cluster_denial(call: Call, operation: str) -> Failure | None:
     """Return the authorization failure for an operation on the cluster, or None if it is allowed."""
     code = call.check(operation, CLUSTER)
-    return Failure(code, f"this request needs the permission to {operation} the cluster") if code else None
+    action = operation.replace("-configs", " the configs of")
+    return Failure(code, f"this request needs the permission to {action} the cluster") if code else None
 
 
 def bounded_timeout_ms(requested_ms: int) -> int:

@@ -24,6 +24,7 @@ from streamkeep_broker.kafka.wire.handshake import (
 )
 from streamkeep_broker.kafka.wire.primitives import MalformedError
 from streamkeep_common.seams import ByteStream, CallInfo, Clock, Headers, Worker, Workers
+from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_common.seams.tls.accepting import AUTHENTICATION_S, UNAUTHENTICATED_BYTES
 from streamkeep_common.seams.tls.pending import PendingConnections
 from streamkeep_common.security import scram
@@ -89,6 +90,13 @@ class ListenerSecurity:
     def log_in(self, stream: ByteStream) -> Login:
         """Begin the authentication of a new connection, and return the `Login` that tracks its progress."""
         return Login(self, stream)
+
+    def accept(self, info: CallInfo) -> None:
+        """Record a successful authentication in the audit log, if the settings ask for that."""
+        if self.settings.audit_logins == "on" and info.principal != ANONYMOUS:
+            self._accounts.logged_in(
+                info, "" if info.mechanism == "certificate" else "/kafka/SaslAuthenticate"
+            )
 
     def refuse(self, info: CallInfo, mechanism: str, reason: str, user: str = "") -> None:
         """Record a failed authentication in the audit log and, if `mechanism` is known, in the metrics."""
@@ -247,7 +255,7 @@ class Login:
             raise RefusedError("the OAUTHBEARER message is malformed")
         info = replace(self.info, headers=Headers(authorization=f"Bearer {match['token']}"))
         identity = await self._security.authenticator.identify(info)
-        named = f"User:{self._security.settings.oidc_principal_prefix}{match['acts_as']}"
+        named = f"User:{identity.prefix}{match['acts_as']}"
         if match["acts_as"] and named != identity.principal:
             raise RefusedError("the authorization id must be empty or equal to the token's principal claim")
         return identity
@@ -263,7 +271,14 @@ class Login:
 
     def _accept(self, identity: Identity) -> None:
         self._identity = identity
-        self.info = replace(self.info, principal=identity.principal, mechanism=identity.mechanism)
+        self.info = replace(
+            self.info,
+            principal=identity.principal,
+            mechanism=identity.mechanism,
+            groups=identity.groups,
+            expires_ms=identity.expires_ms,
+        )
+        self._security.accept(self.info)
         self._stop_waiting()
         if self.info.connection is not None:
             self.info.connection.admit()

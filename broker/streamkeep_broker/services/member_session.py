@@ -193,7 +193,7 @@ class MemberSession:
             raise InvalidRequestError("a session must begin with `join`")
         shard.consumers.renew_session(*member)
         if request.HasField("subscription"):
-            shard.consumers.subscribe(*member, request.subscription)
+            shard.consumers.subscribe(*member, request.subscription, self._stream.info.groups)
         for commit in request.commits:
             self._commit(shard, commit)
         if request.HasField("owned"):
@@ -201,6 +201,8 @@ class MemberSession:
         if request.HasField("queue"):
             shard.queues.find(self._group).receive(self._member_id, self, self._lease_throttle, request.queue)
         if request.HasField("heartbeat"):
+            if groups := self._stream.info.groups:  # The feature level may not have allowed them at the join.
+                shard.consumers.subscribe(*member, None, groups)
             shard.consumers.heartbeat(*member, request.heartbeat)
         if request.HasField("leave"):
             self._is_leaving = True
@@ -214,7 +216,8 @@ class MemberSession:
         if request.HasField("queue"):
             shard.queues.admit(request)
         if self._host.topics.is_restricted:
-            shard.consumers.join(request, self, self._stream.info.principal, self._stream.info.host)
+            info = self._stream.info
+            shard.consumers.join(request, self, info.principal, info.host, info.groups)
         else:
             shard.consumers.join(request, self)
 

@@ -17,5 +17,6 @@ def whoami(invocation: Invocation) -> None:
     from streamctl.connection import ask
 
     caller = ask(invocation, lambda cluster: cluster.admin.who_am_i())
-    data = {"principal": caller.principal, "mechanism": caller.mechanism}
-    emit(invocation, data, Table(("PRINCIPAL", "MECHANISM"), [(caller.principal, caller.mechanism)]))
+    data = {"principal": caller.principal, "mechanism": caller.mechanism, "groups": list(caller.groups)}
+    rows = [(each, caller.mechanism) for each in (caller.principal, *caller.groups)]
+    emit(invocation, data, Table(("PRINCIPAL", "MECHANISM"), rows))

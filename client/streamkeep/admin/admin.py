@@ -276,7 +276,8 @@ class ClusterAdmin:
             await self._client.close()
 
     async def who_am_i(self) -> WhoAmIResponse:
-        """Return the `principal` that this client is authenticated as, and the `mechanism` used."""
+        """Return the `principal` that this client is authenticated as, the `mechanism` used, and the
+        `groups` of its token."""
         return await self._client.coordinators.ask(
             Target.ANY_OR_UNJOINED, methods.WHO_AM_I, WhoAmIRequest(), timeout_s=self._timeout_s
         )
@@ -1600,13 +1601,29 @@ class ClusterAdmin:
                 return acls
 
     async def check_access(
-        self, principal: str, operation: str, resource_type: str, name: str = "", *, host: str = ""
+        self,
+        principal: str,
+        operation: str,
+        resource_type: str,
+        name: str = "",
+        *,
+        host: str = "",
+        groups: Iterable[str] = (),
     ) -> AccessDecision:
         """Return whether the ACLs allow an operation, and which rule decides. `host` is an IP address;
-        without it, only the rules for all hosts apply."""
-        check_attempt(principal, host, operation, resource_type, name)
+        without it, only the rules for all hosts apply. The cluster stores no memberships, so the rules
+        of a group, such as `Group:oidc:sales`, count only if it is in `groups`."""
+        if isinstance(groups, str):
+            raise TypeError("groups takes a list of principals, even for a single group")
+        groups = list(groups)
+        check_attempt(principal, host, operation, resource_type, name, groups=groups)
         request = CheckAccessRequest(
-            principal=principal, host=host, operation=operation, resource_type=resource_type, name=name
+            principal=principal,
+            host=host,
+            operation=operation,
+            resource_type=resource_type,
+            name=name,
+            groups=groups,
         )
         response = await self._ask(Target.ANY, methods.CHECK_ACCESS, request)
         log_warnings(response.warnings)

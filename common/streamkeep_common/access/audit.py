@@ -1,4 +1,4 @@
-"""Builds the audit log's events, which record denied requests and administrative calls.
+"""Builds the audit log's events, which record denied requests, administrative calls and logins.
 
 docs/operations/authorization.md describes their fields.
 """
@@ -22,6 +22,7 @@ from streamkeep_common.seams import CallInfo, Clock
 from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.errors_pb2 import Error, ErrorCode
+from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest
 
 REFUSALS_PER_S = 20
 """The most denials that are logged per second for one principal and host.
@@ -33,9 +34,14 @@ MAX_ANONYMOUS_HOSTS = 20
 
 Otherwise a flood of anonymous requests from many hosts could log REFUSALS_PER_S denials for each host.
 """
+TRAIL_EVENTS_PER_S = 20
+"""The most logins, and the most offset resets, that are logged per second for one principal and host."""
+MAX_TRAIL_SOURCES = 100
+"""The number of those limits in use in one second after which further callers share one."""
 
 MAX_TEXT = 1_000
 MAX_TOPIC_IDS = 10_000
+MAX_OFFSETS = 10_000
 MAX_REQUEST_BYTES = MIB
 
 _logger = logging.getLogger(__name__)
@@ -50,6 +56,7 @@ class AuditLog:
         self._clock = clock
         self._on_refusal = on_refusal
         self._refusals: Counter[tuple[str, str]] = Counter()
+        self._trail: Counter[tuple[str, str, str]] = Counter()
 
     def refusal(self, kind: str, info: CallInfo, path: str, details: Mapping[str, str]) -> None:
         """Write an audit event for a denied request, unless the caller has exceeded REFUSALS_PER_S.
@@ -57,8 +64,7 @@ class AuditLog:
         `kind` is "authentication" or "authorization", and `path` names the RPC.
         """
         self._on_refusal(kind)
-        if not self._refusals:
-            asyncio.get_running_loop().call_later(1, self._report_suppressed)
+        self._begin_second()
         source = info.principal, info.host
         is_crowded = source not in self._refusals and len(self._refusals) >= MAX_ANONYMOUS_HOSTS
         if is_crowded and info.principal == ANONYMOUS:
@@ -83,7 +89,6 @@ class AuditLog:
         `response` is None if the outcome is unknown. `rules` lists the reasons why the call was allowed, such
         as the matching ACLs. `image` is the cluster metadata from before the call.
         """
-        outcome = "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
         fields = {
             "allowed": True,
             "rule": "; ".join(rules),
@@ -92,15 +97,51 @@ class AuditLog:
             "topics": sorted(
                 {image.topics[each].name for each in _topic_ids(request) if each in image.topics}
             ),
-            "outcome": outcome,
+            "outcome": _outcome(response),
         }
         self._write("administration", {**_call_fields(info, path), **fields})
+
+    def login(self, info: CallInfo, path: str) -> None:
+        if self._has_room("login", info):
+            self._write("login", {**_call_fields(info, path), "allowed": True, "groups": sorted(info.groups)})
+
+    def offset_reset(
+        self,
+        info: CallInfo,
+        path: str,
+        request: CommitOffsetsRequest,
+        response: Message | None,
+        image: ClusterImage,
+    ) -> None:
+        """Write an audit event with the requested offsets. `response` is None if the outcome is unknown."""
+        if not self._has_room("offset-reset", info):
+            return
+        offsets: dict[str, dict[str, int]] = {}
+        items = ((topic.topic_id, each) for topic in request.topics for each in topic.partitions)
+        for topic_id, each in islice(items, MAX_OFFSETS):
+            if topic := image.topics.get(topic_id):
+                offsets.setdefault(topic.name, {})[str(each.partition)] = each.offset
+        fields = {"group": request.group[:MAX_TEXT], "offsets": offsets, "outcome": _outcome(response)}
+        self._write("offset-reset", {**_call_fields(info, path), "allowed": True, **fields})
 
     async def close(self) -> None:
         self._report_suppressed()
         file, self.file = self.file, None
         if file is not None:
             await file.close()
+
+    def _has_room(self, kind: str, info: CallInfo) -> bool:
+        """Count a login or an offset reset, and return whether it is within the rate that is logged."""
+        self._begin_second()
+        source = kind, info.principal, info.host
+        if source not in self._trail and len(self._trail) >= MAX_TRAIL_SOURCES:
+            source = kind, "*", "*"
+        self._trail[source] += 1
+        return self._trail[source] <= TRAIL_EVENTS_PER_S
+
+    def _begin_second(self) -> None:
+        if not (self._refusals or self._trail):
+            asyncio.get_running_loop().call_later(1, self._report_suppressed)
 
     def _report_suppressed(self) -> None:
         for (principal, host), count in self._refusals.items():
@@ -110,7 +151,12 @@ class AuditLog:
                     "suppressed",
                     {"principal": principal, "host": host, "allowed": False, "count": suppressed},
                 )
+        for (kind, principal, host), count in self._trail.items():
+            if count > TRAIL_EVENTS_PER_S:
+                source = {"principal": principal, "host": host, "allowed": True}
+                self._write("suppressed", {**source, "of": kind, "count": count - TRAIL_EVENTS_PER_S})
         self._refusals.clear()
+        self._trail.clear()
 
     def _write(self, kind: str, fields: Mapping[str, object]) -> None:
         moment = datetime.fromtimestamp(self._clock.now_ms() / 1000, UTC).isoformat(timespec="milliseconds")
@@ -156,6 +202,10 @@ def _topic_ids(message: Message) -> Iterator[bytes]:
         elif field.name in ("topics", "partitions", "participants") and field.message_type is not None:
             for item in items:
                 yield from _topic_ids(item)
+
+
+def _outcome(response: Message | None) -> str:
+    return "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
 
 
 def _error_codes(message: Message) -> Iterator[str]:

@@ -62,7 +62,9 @@ class Caller:
         return self.principal in self.policy.super_users
 
     def decide(self, operation: str, resource_type: str, name: str = "") -> Decision:
-        return self.policy.authorizer().decide(self.principal, self.host, operation, resource_type, name)
+        return self.policy.authorizer().decide(
+            self.principal, self.host, operation, resource_type, name, self.info.groups
+        )
 
     def may(self, operation: str, resource_type: str, name: str = "") -> bool:
         return self.decide(operation, resource_type, name).allowed

@@ -22,6 +22,7 @@ from streamkeep_common.seams import CallInfo, Clock, Disk, RpcError, ServerStrea
 from streamkeep_common.seams.network import ANONYMOUS, StreamHandler, UnaryHandler
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings.authorization import AuthorizationSettings
+from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest
 
 _logger = logging.getLogger(__name__)
 
@@ -79,6 +80,21 @@ class AccessControl:
     def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
         self._audit.refusal("authentication", info, path, {"user": user, "rule": reason})
 
+    def logged_in(self, info: CallInfo, path: str) -> None:
+        self._audit.login(info, path)
+
+    def audit_reset(
+        self, info: CallInfo, path: str, request: CommitOffsetsRequest, response: Message | None
+    ) -> None:
+        """Audit a commit if it is an offset reset, and the settings ask for that."""
+        is_progress = request.member_id or request.is_from_consumer
+        if (
+            self._settings.audit_offset_resets == "on"
+            and request.topics
+            and not (is_progress or request.validate_only)
+        ):
+            self._audit.offset_reset(info, path, request, response, self.policy.image())
+
     def caller(self, info: CallInfo, path: str) -> Caller:
         return Caller(self.policy, self._audit, info, path)
 
@@ -117,14 +133,16 @@ class AccessControl:
         caller = self._admit(info, path, rule) if self.is_enforcing else None
 
         async def proceed(allowed: Message) -> Message:
-            if not (rule.audited and (grounds := self._audited_grounds(caller, info, rule))):
-                return await handler(allowed, info)
+            grounds = self._audited_grounds(caller, info, rule) if rule.audited else []
             response, before = None, self.policy.image()
             try:
                 response = await handler(allowed, info)
                 return response
             finally:
-                self._audit.administration(info, path, allowed, response, rules=grounds, image=before)
+                if grounds:
+                    self._audit.administration(info, path, allowed, response, rules=grounds, image=before)
+                elif isinstance(allowed, CommitOffsetsRequest):
+                    self.audit_reset(info, path, allowed, response)
 
         return await (proceed(request) if caller is None else rule.guard(caller, request, proceed))
 

@@ -1,7 +1,7 @@
 """Evaluates ACLs like Kafka's StandardAuthorizer.
 
 Super users may do anything. For other users, a deny rule overrides an allow rule, and an operation that no
-rule allows is denied.
+rule allows is denied. The rules of a user's groups count like the user's own.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ from typing import NamedTuple
 from streamkeep_common.authorization.terms import (
     ALL,
     ALTER,
+    ALTER_CONFIGS,
     ANY_PRINCIPAL,
     CLUSTER,
     CREATE,
     DELETE,
     DESCRIBE,
+    DESCRIBE_CONFIGS,
     MAX_RESOURCE_NAME,
     READ,
     TOPIC,
@@ -30,7 +32,13 @@ from streamkeep_common.image import Acl
 MAX_CACHED = 20_000
 """The most decisions to cache. Clients choose the resource names, so the cache needs a bound."""
 
-_IMPLY_DESCRIBE = frozenset({READ, WRITE, DELETE, ALTER})
+_DESCRIBING = (DESCRIBE, READ, WRITE, DELETE, ALTER)
+_ALLOWED_BY = {
+    DESCRIBE: _DESCRIBING,
+    DESCRIBE_CONFIGS: (*_DESCRIBING, ALTER_CONFIGS),
+    ALTER_CONFIGS: (ALTER,),
+}
+_DENIED_BY = {DESCRIBE_CONFIGS: (DESCRIBE,), ALTER_CONFIGS: (ALTER,)}
 
 
 class Decision(NamedTuple):
@@ -57,12 +65,19 @@ class Authorizer:
         self._acls = acls
         self._super_users = frozenset(super_users)
         self._indexes: dict[str, _Index] = {}
-        self._cache: dict[tuple[str, str, str, str, str], Decision] = {}
+        self._cache: dict[tuple[str, str, str, str, str, frozenset[str]], Decision] = {}
 
-    def decide(
-        self, principal: str, host: str, operation: str, resource_type: str, name: str = ""
+    def decide(  # noqa: PLR0917 - the parts of the cache's key
+        self,
+        principal: str,
+        host: str,
+        operation: str,
+        resource_type: str,
+        name: str = "",
+        groups: frozenset[str] = frozenset(),
     ) -> Decision:
-        key = principal, host, operation, resource_type, name
+        """`groups` are the principals of the caller's groups, such as `Group:oidc:sales`."""
+        key = principal, host, operation, resource_type, name, groups
         decision = self._cache.get(key)
         if decision is None:
             decision = self._evaluate(*key)
@@ -72,21 +87,32 @@ class Authorizer:
                 self._cache[key] = decision
         return decision
 
-    def allows_any(self, principal: str, host: str, operation: str, resource_type: str) -> bool:
+    def allows_any(
+        self,
+        principal: str,
+        host: str,
+        operation: str,
+        resource_type: str,
+        groups: frozenset[str] = frozenset(),
+    ) -> bool:
         """Return whether the operation is allowed on at least one resource of that type, existing or not."""
         # No ACL name contains a NUL, so prefix + NUL stands for names not matched by a longer ACL.
         return principal in self._super_users or any(
-            self.decide(principal, host, operation, resource_type, acl.name + "\0" * acl.prefix).allowed
-            for owner in (principal, ANY_PRINCIPAL)
+            self.decide(
+                principal, host, operation, resource_type, acl.name + "\0" * acl.prefix, groups
+            ).allowed
+            for owner in self._owners(principal, groups)
             for acl in self._acls.get(owner, ())
             if acl.resource_type == resource_type and not acl.deny and _covers(acl, operation)
         )
 
-    def _evaluate(self, principal: str, host: str, operation: str, resource_type: str, name: str) -> Decision:
+    def _evaluate(  # noqa: PLR0917 - as for `decide`
+        self, principal: str, host: str, operation: str, resource_type: str, name: str, groups: frozenset[str]
+    ) -> Decision:
         if principal in self._super_users:
             return _SUPER_USER
         decision = _NO_RULE
-        for owner in (principal, ANY_PRINCIPAL):
+        for owner in self._owners(principal, groups):
             for acl in self._candidates(owner, resource_type, name):
                 if _covers(acl, operation) and (acl.host == WILDCARD or _contains(acl.host, host)):
                     if acl.deny:
@@ -94,8 +120,12 @@ class Authorizer:
                     if not decision.allowed:
                         decision = Decision(allowed=True, acl=acl)
         if decision is _NO_RULE and operation == CREATE and resource_type == TOPIC:
-            return self._evaluate(principal, host, CREATE, CLUSTER, "")
+            return self._evaluate(principal, host, CREATE, CLUSTER, "", groups)
         return decision
+
+    def _owners(self, principal: str, groups: frozenset[str]) -> tuple[str, ...]:
+        """Return the principals whose rules apply, in an order that makes all servers name the same rule."""
+        return principal, *sorted(self._acls.keys() & groups), ANY_PRINCIPAL
 
     def _candidates(self, principal: str, resource_type: str, name: str) -> Iterable[Acl]:
         if principal not in self._acls:
@@ -128,10 +158,11 @@ def _covers(acl: Acl, operation: str) -> bool:
     """Return whether the ACL applies to the operation.
 
     Allowing read, write, delete or alter also allows describe, but denying them does not deny describe.
+    Unlike in Kafka, whatever allows or denies describe or alter does the same for its config operation.
     """
     if acl.operation in (operation, ALL):
         return True
-    return operation == DESCRIBE and not acl.deny and acl.operation in _IMPLY_DESCRIBE
+    return acl.operation in (_DENIED_BY if acl.deny else _ALLOWED_BY).get(operation, ())
 
 
 @lru_cache(maxsize=4_096)

@@ -8,6 +8,8 @@ CREATE = "create"
 DELETE = "delete"
 ALTER = "alter"
 DESCRIBE = "describe"
+DESCRIBE_CONFIGS = "describe-configs"
+ALTER_CONFIGS = "alter-configs"
 CLUSTER_ACTION = "cluster-action"
 IDEMPOTENT_WRITE = "idempotent-write"
 ALL = "all"
@@ -18,18 +20,23 @@ TRANSACTIONAL_ID = "transactional-id"
 SUBJECT = "subject"
 CLUSTER = "cluster"
 
+CONFIG_OPERATIONS = (DESCRIBE_CONFIGS, ALTER_CONFIGS)
 OPERATIONS = {
-    TOPIC: (READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE),
-    GROUP: (READ, DELETE, DESCRIBE),
+    TOPIC: (READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, *CONFIG_OPERATIONS),
+    GROUP: (READ, DELETE, DESCRIBE, *CONFIG_OPERATIONS),
     TRANSACTIONAL_ID: (WRITE, DESCRIBE),
     SUBJECT: (READ, WRITE, DELETE, ALTER, DESCRIBE),
-    CLUSTER: (CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, IDEMPOTENT_WRITE),
+    CLUSTER: (CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, IDEMPOTENT_WRITE, *CONFIG_OPERATIONS),
 }
 """The operations that apply to each resource type."""
 
 WILDCARD = "*"
 USER_PREFIX = "User:"
 ANY_PRINCIPAL = USER_PREFIX + WILDCARD
+GROUP_PREFIX = "Group:"
+"""Starts the principal of a group of users, which has nothing to do with the resource type `group`."""
 
 MAX_RESOURCE_NAME = 249
 MAX_PRINCIPAL = 512
+MAX_GROUPS_BYTES = 24_000
+"""The most that the principals of one caller's groups may add up to. A broker forwards them in a header."""

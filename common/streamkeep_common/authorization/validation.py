@@ -3,7 +3,7 @@
 Invalid input is rejected, never corrected. A wrongly corrected deny rule might never match, and would leave
 access open.
 
-Every function raises ValueError, which says what is wrong.
+Every check raises ValueError, which says what is wrong.
 """
 
 from __future__ import annotations
@@ -16,14 +16,23 @@ from streamkeep_common.authorization.terms import (
     ALL,
     ANY_PRINCIPAL,
     CLUSTER,
+    CONFIG_OPERATIONS,
+    GROUP_PREFIX,
+    MAX_GROUPS_BYTES,
     MAX_PRINCIPAL,
     MAX_RESOURCE_NAME,
     OPERATIONS,
+    SUBJECT,
     TOPIC,
     USER_PREFIX,
     WILDCARD,
 )
 from streamkeep_common.image import Acl, ScramVerifier
+from streamkeep_common.image.features import (
+    SECURITY_FEATURE_LEVEL,
+    SUBJECT_ACLS_FEATURE_LEVEL,
+    TEAM_ACLS_FEATURE_LEVEL,
+)
 
 MAX_QUOTA_LIMIT = 1 << 50
 
@@ -45,21 +54,35 @@ def check_acl(acl: Acl) -> None:
         _check_host(acl.host)
 
 
-def check_attempt(principal: str, host: str, operation: str, resource_type: str, name: str) -> None:
+def feature_level_of(acl: Acl) -> int:
+    """Return the feature level that a cluster needs to store this ACL."""
+    if acl.principal.startswith(GROUP_PREFIX) or acl.operation in CONFIG_OPERATIONS:
+        return TEAM_ACLS_FEATURE_LEVEL
+    return SUBJECT_ACLS_FEATURE_LEVEL if acl.resource_type == SUBJECT else SECURITY_FEATURE_LEVEL
+
+
+def check_attempt(
+    principal: str, host: str, operation: str, resource_type: str, name: str, *, groups: Collection[str] = ()
+) -> None:
     """Validate a query that asks whether the ACLs would allow an operation. The host may be empty."""
     check_acl(Acl(principal, operation, resource_type, name, host=host or WILDCARD))
     if operation == ALL or "/" in host:
         raise ValueError("an access check needs exactly one operation and one IP address")
+    if sum(map(len, groups)) > MAX_GROUPS_BYTES:
+        raise ValueError(f"the names of the groups must not exceed {MAX_GROUPS_BYTES} characters in all")
+    for group in groups:
+        if not group.startswith(GROUP_PREFIX):
+            raise ValueError(f"the group {group[:80]!r} must start with '{GROUP_PREFIX}'")
+        check_principal(group)
 
 
 def check_principal(principal: str) -> None:
     _check_text("the principal", principal, MAX_PRINCIPAL)
-    if not principal.startswith(USER_PREFIX):
-        meant = USER_PREFIX + re.sub(f"(?i)^{USER_PREFIX}", "", principal)
-        raise ValueError(
-            f"the principal {principal!r} must start with '{USER_PREFIX}'; did you mean {meant!r}?"
-        )
-    _check_text("the principal's name", principal.removeprefix(USER_PREFIX), MAX_PRINCIPAL)
+    kind = GROUP_PREFIX if principal.lower().startswith(GROUP_PREFIX.lower()) else USER_PREFIX
+    if not principal.startswith(kind):
+        meant = kind + re.sub(f"(?i)^{kind}", "", principal)
+        raise ValueError(f"the principal {principal!r} must start with '{kind}'; did you mean {meant!r}?")
+    _check_text("the principal's name", principal.removeprefix(kind), MAX_PRINCIPAL)
     if principal != ANY_PRINCIPAL and principal.endswith(WILDCARD):
         raise ValueError(
             f"the principal {principal!r} must not end with a wildcard: name one principal, or use "
@@ -72,6 +95,8 @@ def check_quota_entity(principal: str, client_id: str) -> None:
         raise ValueError("a quota needs a principal, a client id or both")
     if principal:
         check_principal(principal)
+    if principal.startswith(GROUP_PREFIX):
+        raise ValueError(f"a quota cannot name the group {principal!r}: name a user, or '{ANY_PRINCIPAL}'")
     if client_id:
         _check_text("the client id", client_id, MAX_RESOURCE_NAME)
 

@@ -66,10 +66,11 @@ def _scram_fields(source: ScramVerifier | UserRecord | Sha512Verifier) -> dict[s
 class Acl(NamedTuple):
     """Allows, or with `deny` forbids, one operation: `Acl("User:alice", "write", "topic", "orders")`.
 
-    `operation` is read, write, create, delete, alter, describe, cluster-action, idempotent-write or all.
-    `resource_type` is topic, group, transactional-id, subject or cluster, which has no name. The name `*` and
-    the principal `User:*` match all. With `prefix` the rule covers every name that starts with `name`. `host`
-    is an IP address, a network such as `10.0.0.0/8`, or `*`.
+    `principal` is `User:NAME`, or `Group:NAME` for the callers whose token lists that group. `operation` is
+    read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action,
+    idempotent-write or all. `resource_type` is topic, group, transactional-id, subject or cluster, which has
+    no name. The name `*` and the principal `User:*` match all. With `prefix` the rule covers every name that
+    starts with `name`. `host` is an IP address, a network such as `10.0.0.0/8`, or `*`.
     """
 
     principal: str

@@ -7,6 +7,7 @@ here retries.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -76,6 +77,8 @@ class Headers:
     """
     forwarded_for: str = ""
     """The identity of the client whose request a broker is forwarding; see `security.server_calls`."""
+    forwarded_groups: str = ""
+    """That client's groups."""
 
 
 NO_HEADERS: Final = Headers()
@@ -132,7 +135,7 @@ class Connection(Protocol):
 class CallInfo:
     """What a server knows about the caller of an RPC.
 
-    Authentication sets `principal`, `mechanism`, `is_broker` and `is_coordinator`.
+    Authentication sets `principal` and the fields after it.
     """
 
     peer: str
@@ -142,6 +145,10 @@ class CallInfo:
     mechanism: str = "anonymous"
     is_broker: bool = False
     is_coordinator: bool = False
+    groups: frozenset[str] = frozenset()
+    """The principals of the groups in the caller's token. A stream ends if a renewal changes them."""
+    expires_ms: float = math.inf
+    """When the credentials with which the call began expire."""
 
     @property
     def client_id(self) -> str:

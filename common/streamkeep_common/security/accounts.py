@@ -27,3 +27,7 @@ class Accounts(Protocol):
         any.
         """
         ...
+
+    def logged_in(self, info: CallInfo, path: str) -> None:
+        """Record a successful authentication in the audit log."""
+        ...

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 MAX_NAME_CHARACTERS: Final = 500
@@ -28,12 +29,15 @@ class Identity:
     """A caller's identity and when it expires.
 
     `revocation` is a function that returns why the identity has been revoked, or "" if it has not.
+    `groups` are the principals of a token's groups, and `prefix` is what its issuer adds to names.
     """
 
     principal: str
     mechanism: str
     expires_ms: float = math.inf
     revocation: Callable[[], str] = str
+    groups: frozenset[str] = frozenset()
+    prefix: str = ""
 
     def lapse(self, now_ms: int) -> str:
         """Return a message if the identity has expired or been revoked, or "" if it is still valid."""
@@ -41,10 +45,14 @@ class Identity:
             return f"the {self.mechanism} credentials of {self.principal} have expired"
         return self.revocation()
 
-    def renews(self, earlier: Identity) -> bool:
-        """Return whether this identity has the principal and mechanism of `earlier`, but expires later."""
-        is_same = (self.principal, self.mechanism) == (earlier.principal, earlier.mechanism)
-        return is_same and self.expires_ms > earlier.expires_ms
+    def is_same_caller(self, other: Identity) -> bool:
+        return (self.principal, self.mechanism) == (other.principal, other.mechanism)
+
+
+@lru_cache(4_096)
+def interned(groups: frozenset[str]) -> frozenset[str]:
+    """Return one object for equal sets, so that finding a cached decision need not compare their members."""
+    return groups
 
 
 def principal_of(name: str) -> str:

@@ -19,7 +19,7 @@ from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Clock, RpcError, Status
 from streamkeep_common.security.credentials import read_token_file
-from streamkeep_common.settings.security import HTTPS_URL, SecuritySettings
+from streamkeep_common.settings.issuers import HTTPS_URL, IssuerSettings
 from streamkeep_common.tasks import start_task
 
 FETCH_TIMEOUT_S: Final = 3.0
@@ -70,7 +70,7 @@ class KeySet:
     Raises InvalidSettingError if the file cannot be used. A URL is fetched when it is first needed.
     """
 
-    def __init__(self, settings: SecuritySettings, clock: Clock) -> None:
+    def __init__(self, settings: IssuerSettings, clock: Clock) -> None:
         self._settings = settings
         self._clock = clock
         self._keys: list[Key] = []
@@ -81,17 +81,19 @@ class KeySet:
             try:
                 self._keys, self._tried_s = _load(settings), clock.monotonic()
             except _LOAD_ERRORS as error:
-                raise InvalidSettingError(f"oidc_jwks {settings.oidc_jwks} cannot be used: {error}") from None
+                raise InvalidSettingError(
+                    f"{settings.section}jwks {settings.jwks} cannot be used: {error}"
+                ) from None
 
     def cached(self) -> list[Key]:
         """Return the cached keys immediately, and refresh stale ones in the background."""
-        if self._age_s() * 1_000 >= self._settings.oidc_jwks_refresh_ms:
+        if self._age_s() * 1_000 >= self._settings.jwks_refresh_ms:
             self._refresh()
         return self._keys
 
     async def catch_up(self) -> None:
         """Reload the signing keys if a refresh is overdue, so that withdrawn keys are no longer trusted."""
-        if self._keys and self._age_s() >= self._settings.oidc_jwks_refresh_ms / 1_000 + OVERDUE_S:
+        if self._keys and self._age_s() >= self._settings.jwks_refresh_ms / 1_000 + OVERDUE_S:
             await asyncio.shield(self._refresh())
 
     async def reloaded(self) -> list[Key]:
@@ -127,7 +129,7 @@ class KeySet:
             self._keys = await asyncio.to_thread(_load, self._settings)
         except _LOAD_ERRORS as error:
             if not self._has_failed:
-                source = self._settings.oidc_jwks or self._settings.oidc_issuer
+                source = self._settings.jwks or self._settings.issuer
                 _logger.warning("cannot load the JWKS from %s: %s", source, error)
             self._has_failed = True
         else:
@@ -136,45 +138,46 @@ class KeySet:
             self._tried_s = self._clock.monotonic()
 
 
-def _is_file(settings: SecuritySettings) -> bool:
-    return bool(settings.oidc_jwks) and not HTTPS_URL.match(settings.oidc_jwks)
+def _is_file(settings: IssuerSettings) -> bool:
+    return bool(settings.jwks) and not HTTPS_URL.match(settings.jwks)
 
 
-def _load(settings: SecuritySettings) -> list[Key]:
+def _load(settings: IssuerSettings) -> list[Key]:
     if not _is_file(settings):
-        return _parse(_fetch(settings.oidc_jwks or _discover(settings), settings))
-    with Path(settings.oidc_jwks).open("rb") as file:
+        return _parse(_fetch(settings.jwks or _discover(settings), settings))
+    with Path(settings.jwks).open("rb") as file:
         return _parse(file.read(MAX_BYTES))
 
 
-def _discover(settings: SecuritySettings) -> str:
+def _discover(settings: IssuerSettings) -> str:
     """Return the URL of the provider's keys from its discovery document.
 
     See OpenID Connect Discovery 1.0, section 4.
     """
-    document = json.loads(_fetch(settings.oidc_issuer.rstrip("/") + DISCOVERY_PATH, settings))
+    document = json.loads(_fetch(settings.issuer.rstrip("/") + DISCOVERY_PATH, settings))
     if not isinstance(document, dict):
         raise ValueError("the OIDC provider's discovery document is not a JSON object")
     issuer, url = document.get("issuer"), document.get("jwks_uri")
-    if issuer != settings.oidc_issuer:
+    if issuer != settings.issuer:
         raise ValueError(
-            f"the OIDC discovery document is for the issuer {str(issuer)[:200]!r}, not for 'oidc_issuer'"
+            f"the OIDC discovery document is for the issuer {str(issuer)[:200]!r}, not for "
+            f"'{settings.section}issuer'"
         )
     if not isinstance(url, str) or not HTTPS_URL.match(url):
         raise ValueError("the OIDC discovery document has no https URL in jwks_uri")
     return url
 
 
-def _fetch(address: str, settings: SecuritySettings) -> bytes:
+def _fetch(address: str, settings: IssuerSettings) -> bytes:
     """Fetch a document from the OpenID provider over HTTPS.
 
     Redirects are not followed, because one could lead to plaintext or send the bearer token to another host.
     """
     url = urlsplit(address)
-    context = ssl.create_default_context(cafile=settings.oidc_jwks_ca_file or None)
+    context = ssl.create_default_context(cafile=settings.jwks_ca_file or None)
     headers = {"User-Agent": "streamkeep"}
-    if settings.oidc_jwks_token_file:
-        headers["Authorization"] = f"Bearer {read_token_file(settings.oidc_jwks_token_file)}"
+    if settings.jwks_token_file:
+        headers["Authorization"] = f"Bearer {read_token_file(settings.jwks_token_file)}"
     with closing(http.client.HTTPSConnection(url.netloc, timeout=FETCH_TIMEOUT_S, context=context)) as server:
         server.request("GET", url._replace(scheme="", netloc="").geturl(), headers=headers)
         with server.getresponse() as response:

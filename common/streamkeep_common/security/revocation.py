@@ -3,13 +3,16 @@
 A client sends the same secret *renewal id* with all calls on a connection. When it presents new credentials,
 they apply to the open streams with that id and principal. Streams that someone else opened with stolen
 credentials have a different id, so they still end.
+
+A stream keeps the groups with which it was opened. A token with other groups therefore ends it, and the
+client opens it again, so that all its rights are checked anew.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final, TypeVar
 
@@ -19,6 +22,8 @@ from streamkeep_common.security.identity import Identity, RefusedError
 T = TypeVar("T")
 
 CHECK_INTERVAL_S: Final = 0.5
+
+_OTHER_GROUPS: Final = "the renewed token has other groups: open the stream again"
 
 
 @dataclass(slots=True, eq=False)
@@ -67,7 +72,11 @@ class Revocations:
         streams.
         """
         for watched in self._streams.get(renewal_id, ()) if renewal_id else ():
-            if identity.renews(watched.identity):
+            if not identity.is_same_caller(watched.identity):
+                continue
+            if identity.groups != watched.identity.groups:
+                watched.identity = replace(watched.identity, revocation=lambda: _OTHER_GROUPS)
+            elif identity.expires_ms > watched.identity.expires_ms:
                 watched.identity = identity
 
     def _schedule(self) -> None:

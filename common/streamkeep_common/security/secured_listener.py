@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.platforms import open_file_limit
@@ -20,7 +21,7 @@ from streamkeep_common.seams import (
     Status,
     StreamMethod,
 )
-from streamkeep_common.seams.network import StreamHandler, UnaryHandler
+from streamkeep_common.seams.network import ANONYMOUS, Connection, StreamHandler, UnaryHandler
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.tls.accepting import ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
@@ -35,6 +36,8 @@ from streamkeep_common.settings.listeners import ListenerSettings
 
 MAX_PENDING: Final = 2_048
 """The maximum number of unauthenticated connections per listener."""
+MAX_AUTHORIZATION: Final = 16_000
+"""The longest `authorization` header. gRPC would carry more, but the record port's first frame would not."""
 
 
 class SecuredListener:
@@ -59,6 +62,8 @@ class SecuredListener:
         self._accounts = accounts
         self._authenticator = Authenticator(settings, accounts, clock, cluster_id)
         self._revocations = Revocations(clock)
+        self._audited: WeakKeyDictionary[Connection, object] = WeakKeyDictionary()
+        """The login that was last audited on each connection."""
 
     @property
     def address(self) -> str:
@@ -117,10 +122,15 @@ class SecuredListener:
 
     async def _admit(self, path: str, info: CallInfo) -> tuple[CallInfo, Identity]:
         with self._refusing(path, info, _attempted_mechanism(info)):
+            if len(info.headers.authorization) > MAX_AUTHORIZATION:
+                raise RefusedError(
+                    f"the token exceeds {MAX_AUTHORIZATION} characters: let its provider list fewer groups"
+                )
             identity = await self._authenticator.identify(info)
         self._revocations.renew(identity, info.headers.renewal_id)
         info = server_calls.authenticated(info, identity, self._settings)
         _lift_limits(info)
+        self._audit_login(info, path)
         if reason := server_calls.denial(path, info, self._settings):
             self._report(info, path, reason)
             raise RpcError(Status.PERMISSION_DENIED, reason)
@@ -129,8 +139,20 @@ class SecuredListener:
     async def _log_in(self, stream: LoginStream) -> None:
         with self._refusing(LOGIN.path, stream.info, "scram"):
             response = await self._authenticator.log_in(stream)
+            identity = self._authenticator.passwords(stream.info).identify(response.session)
+            identity = self._authenticator.bounded_by_certificate(identity, stream.info)
         _lift_limits(stream.info)
+        self._audit_login(server_calls.authenticated(stream.info, identity, self._settings), LOGIN.path)
         await stream.send(response)
+
+    def _audit_login(self, info: CallInfo, path: str) -> None:
+        """Every call carries credentials, so a login is one whose credentials are new to its connection."""
+        if self._settings.audit_logins == "off" or info.connection is None or info.principal == ANONYMOUS:
+            return
+        login = info.principal, info.mechanism, info.groups, info.expires_ms
+        if self._audited.get(info.connection) != login:
+            self._audited[info.connection] = login
+            self._accounts.logged_in(info, path)
 
     @contextmanager
     def _refusing(self, path: str, info: CallInfo, mechanism: str = "") -> Iterator[None]:

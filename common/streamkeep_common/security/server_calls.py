@@ -9,12 +9,13 @@ The call then runs with the client's identity and none of the broker's privilege
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
 from typing import Final
 from urllib.parse import quote, unquote
 
 from streamkeep_common import methods
 from streamkeep_common.seams import CallInfo, Headers
-from streamkeep_common.security.identity import Identity
+from streamkeep_common.security.identity import Identity, interned
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
 
 _COORDINATOR_CALLS: Final = (f"/{methods.RAFT_SERVICE}/",)
@@ -67,6 +68,8 @@ def authenticated(info: CallInfo, identity: Identity, listener: ListenerSettings
         identity.mechanism,
         is_broker=may_be_server and identity.principal in listener.broker_principals,
         is_coordinator=may_be_server and identity.principal in listener.coordinator_principals,
+        groups=identity.groups,
+        expires_ms=identity.expires_ms,
     )
 
 
@@ -93,7 +96,8 @@ def denial(path: str, info: CallInfo, listener: ListenerSettings) -> str:
 def forwarding_headers(client: CallInfo) -> Headers:
     """Return the headers with which a broker makes a call on behalf of this client."""
     identity = " ".join(quote(part, safe=":") for part in (client.mechanism, client.peer, client.principal))
-    return Headers(client_id=client.client_id, forwarded_for=identity)
+    groups = b64encode("\n".join(client.groups).encode()).decode()
+    return Headers(client_id=client.client_id, forwarded_for=identity, forwarded_groups=groups)
 
 
 def effective_caller(info: CallInfo) -> CallInfo:
@@ -106,4 +110,7 @@ def effective_caller(info: CallInfo) -> CallInfo:
         return info
     mechanism, _, rest = info.headers.forwarded_for.partition(" ")
     peer, _, principal = rest.partition(" ")
-    return CallInfo(unquote(peer), info.headers, principal=unquote(principal), mechanism=unquote(mechanism))
+    groups = interned(frozenset(b64decode(info.headers.forwarded_groups).decode().splitlines()))
+    return CallInfo(
+        unquote(peer), info.headers, principal=unquote(principal), mechanism=unquote(mechanism), groups=groups
+    )

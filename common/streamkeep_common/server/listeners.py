@@ -133,7 +133,12 @@ async def _serve_secured(
 
 
 async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
-    return WhoAmIResponse(principal=info.principal, mechanism=info.mechanism)
+    return WhoAmIResponse(
+        principal=info.principal,
+        mechanism=info.mechanism,
+        groups=sorted(info.groups),
+        expires_ms=int(info.expires_ms) if info.expires_ms < 2**63 else 0,
+    )
 
 
 class SecurityMetrics:

@@ -25,6 +25,12 @@ AUTHORIZATION: tuple[Entry, ...] = (
         "The file to which administrative operations and denied requests are appended as JSON lines. If "
         "empty, they go to the server's log, provided that any security is configured.",
     ),
+    (
+        "audit_offset_resets",
+        Choice(("off", "on")),
+        "off",
+        "Whether a broker's audit log records the offsets that are set from outside a group.",
+    ),
 )
 
 
@@ -35,3 +41,4 @@ class AuthorizationSettings(SecuritySettings):
     authorizer: Literal["off", "acl"] = "off"
     super_users: tuple[str, ...] = ()
     audit_log: str = ""
+    audit_offset_resets: Literal["off", "on"] = "off"

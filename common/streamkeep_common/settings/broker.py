@@ -11,6 +11,7 @@ from streamkeep_common.limits import GIB, KIB, MAX_MESSAGE_BYTES, MAX_SHARDS, MI
 from streamkeep_common.seams.buckets.configuration import check_credentials, parse_options
 from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
+from streamkeep_common.settings.issuers import ISSUER_SETTINGS, issuers_of
 from streamkeep_common.settings.listeners import (
     ADVERTISED_RECORD_PORT,
     DEFAULT_LISTENER,
@@ -105,7 +106,7 @@ BROKER_SETTINGS = SettingsTable(
             "compaction_map_bytes",
             size(MIB, 64 * GIB),
             str(128 * MIB),
-            "The memory for the key map used to compact a partition; 1 MiB holds about 5,000 keys. A "
+            "The memory for the key map used to compact a partition; 1 MiB holds 32,768 keys. A "
             "partition with more keys is compacted in several passes.",
         ),
         (
@@ -300,7 +301,7 @@ BROKER_SETTINGS = SettingsTable(
         *SERVER_SECURITY,
         *AUTHORIZATION,
     ],
-    sections={"listeners": LISTENER_SETTINGS},
+    sections={"listeners": LISTENER_SETTINGS, "issuers": ISSUER_SETTINGS},
 )
 
 
@@ -382,7 +383,7 @@ class BrokerSettings(AuthorizationSettings):
         Raises UnknownSettingError or InvalidSettingError, the latter also for a wildcard advertised address.
         """
         sections = BROKER_SETTINGS.section("listeners", overrides)
-        settings = cls(**BROKER_SETTINGS.values(overrides))
+        settings = cls(**BROKER_SETTINGS.values(overrides), issuers=issuers_of(BROKER_SETTINGS, overrides))
         settings = replace(settings, listeners=listeners_of("broker", sections, settings))
         check_reachable(settings.listen, settings.advertised)
         return settings

@@ -10,6 +10,7 @@ from typing import Literal
 from streamkeep_common.limits import MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR
 from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
+from streamkeep_common.settings.issuers import ISSUER_SETTINGS, issuers_of
 from streamkeep_common.settings.listeners import (
     DEFAULT_LISTENER,
     LISTENER_SETTINGS,
@@ -136,7 +137,7 @@ COORDINATOR_SETTINGS = SettingsTable(
         *SERVER_SECURITY,
         *AUTHORIZATION,
     ],
-    sections={"listeners": LISTENER_SETTINGS},
+    sections={"listeners": LISTENER_SETTINGS, "issuers": ISSUER_SETTINGS},
 )
 
 
@@ -186,5 +187,7 @@ class CoordinatorSettings(AuthorizationSettings):
     def of(cls, overrides: Mapping[str, str]) -> CoordinatorSettings:
         """Return the defaults with `overrides` applied. Raises UnknownSettingError or InvalidSettingError."""
         sections = COORDINATOR_SETTINGS.section("listeners", overrides)
-        settings = cls(**COORDINATOR_SETTINGS.values(overrides))
+        settings = cls(
+            **COORDINATOR_SETTINGS.values(overrides), issuers=issuers_of(COORDINATOR_SETTINGS, overrides)
+        )
         return replace(settings, listeners=listeners_of("coordinator", sections, settings))

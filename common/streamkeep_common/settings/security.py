@@ -10,10 +10,8 @@ from typing import Any, Literal
 from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_common.seams.tls.files import HOST_NAME, Tls
 from streamkeep_common.settings.common import Entry
-from streamkeep_common.settings.types import Choice, Text, Words, duration
-
-HTTPS_URL = re.compile(r"https://[^/@]+(/|$)")
-"""Matches the start of an https URL that has no user name or password."""
+from streamkeep_common.settings.issuers import ISSUER_SETTINGS, OIDC, IssuerSettings, issuer_faults
+from streamkeep_common.settings.types import Choice, Text, Words
 
 _LONG_TEXT = Text(1_000)
 _CERTIFICATE_FIELDS = ("cn", "subject", "dns", "uri", "email")
@@ -109,7 +107,8 @@ LISTENER_SECURITY: tuple[Entry, ...] = (
         PrincipalRule(),
         "cn",
         "The client certificate field that names the principal. With a regular expression, the name is the "
-        "first value that matches in full, or the first capture group of that match.",
+        "first value that matches in full, or the first capture group of that match. Of several CNs, "
+        "`cn` takes the most specific, and `cn:.*` the first in the certificate.",
     ),
 )
 
@@ -134,47 +133,12 @@ SERVER_SECURITY: tuple[Entry, ...] = (
         "",
         "The certificate principals that may join the coordinator quorum.",
     ),
-    ("oidc_issuer", _LONG_TEXT, "", "The `iss` claim that tokens must have."),
-    ("oidc_audience", _LONG_TEXT, "", "The audience that the `aud` claim of tokens must include."),
+    *OIDC,
     (
-        "oidc_jwks",
-        _LONG_TEXT,
-        "",
-        "The provider's public keys: the path of a JWKS file, or an https URL. If empty, the URL is "
-        "discovered from `oidc_issuer`, at `/.well-known/openid-configuration`.",
-    ),
-    (
-        "oidc_jwks_ca_file",
-        _LONG_TEXT,
-        "",
-        "The certificate authorities (PEM) to trust for the JWKS and discovery URLs. If empty, the "
-        "system's are used.",
-    ),
-    (
-        "oidc_jwks_token_file",
-        _LONG_TEXT,
-        "",
-        "A file with a bearer token to send to the JWKS and discovery URLs, as Kubernetes requires.",
-    ),
-    (
-        "oidc_jwks_refresh_ms",
-        duration(1_000, 86_400_000),
-        "300000",
-        "How often the provider's keys are reloaded. A token with an unknown key id also triggers a reload.",
-    ),
-    ("oidc_principal_claim", Text(), "sub", "The claim that names the principal."),
-    (
-        "oidc_principal_prefix",
-        Text(),
-        "oidc:",
-        "The prefix added to the principal name from a token. If it is empty, a token for `admin` has the "
-        "same principal as the user `admin`.",
-    ),
-    (
-        "oidc_clock_skew_ms",
-        duration(0, 600_000),
-        "30000",
-        "The maximum tolerated difference between the provider's clock and the server's.",
+        "audit_logins",
+        Choice(("off", "on")),
+        "off",
+        "Whether the audit log records successful logins, once for each connection and credential.",
     ),
 )
 
@@ -195,13 +159,26 @@ class SecuritySettings:
     coordinator_principals: tuple[str, ...] = ()
     oidc_issuer: str = ""
     oidc_audience: str = ""
+    oidc_required_claim: str = ""
     oidc_jwks: str = ""
     oidc_jwks_ca_file: str = ""
     oidc_jwks_token_file: str = ""
     oidc_jwks_refresh_ms: int = 300_000
     oidc_principal_claim: str = "sub"
     oidc_principal_prefix: str = "oidc:"
+    oidc_groups_claim: str = ""
     oidc_clock_skew_ms: int = 30_000
+    audit_logins: Literal["off", "on"] = "off"
+    issuers: tuple[IssuerSettings, ...] = ()
+    """The token issuers that have their own sections."""
+
+    @property
+    def all_issuers(self) -> tuple[IssuerSettings, ...]:
+        """All token issuers. That of the `oidc_` settings is omitted if only the sections are used."""
+        values = {each.name: getattr(self, f"oidc_{each.name}") for each in ISSUER_SETTINGS}
+        if self.issuers and all(values[name] == getattr(SecuritySettings, f"oidc_{name}") for name in values):
+            return self.issuers
+        return IssuerSettings(section="oidc_", **values), *self.issuers
 
     @property
     def security_values(self) -> dict[str, Any]:
@@ -278,12 +255,7 @@ def listener_faults(settings: SecuritySettings) -> Iterator[str]:
     if "scram" in settings.mechanisms and not settings.broker_principals:
         yield "scram needs broker_principals: only those brokers receive the users' password verifiers"
     if "oidc" in settings.mechanisms:
-        if not (settings.oidc_issuer and settings.oidc_audience):
-            yield "authentication by oidc needs oidc_issuer and oidc_audience"
-        if not settings.oidc_jwks and not HTTPS_URL.match(settings.oidc_issuer):
-            yield "without oidc_jwks, oidc_issuer must be an https URL, from which the keys are discovered"
-        if "://" in settings.oidc_jwks and not HTTPS_URL.match(settings.oidc_jwks):
-            yield "oidc_jwks must be a file, or an https URL without a user and password"
+        yield from issuer_faults(settings.all_issuers)
 
 
 def default_listener_faults(settings: SecuritySettings) -> Iterator[str]:

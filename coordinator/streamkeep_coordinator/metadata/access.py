@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import chain
 
 from streamkeep_common.authorization.terms import SUBJECT, TOPIC, USER_PREFIX
 from streamkeep_common.authorization.validation import (
@@ -16,6 +17,7 @@ from streamkeep_common.authorization.validation import (
     check_quota_entity,
     check_user_name,
     check_verifier,
+    feature_level_of,
 )
 from streamkeep_common.errors import InvalidRequestError, UnknownUserError, UserExistsError
 from streamkeep_common.image import (
@@ -36,6 +38,7 @@ from streamkeep_common.image.access import (
     acl_to_record,
     quota_to_record,
 )
+from streamkeep_common.image.features import TEAM_ACLS_FEATURE_LEVEL
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_ACLS, MAX_ITEMS_PER_REQUEST, MAX_QUOTAS, MAX_USERS
 from streamkeep_coordinator.metadata.upgrade import check_level
@@ -50,6 +53,11 @@ from streamkeep_proto.v1.authorization_pb2 import (
 from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserRecord
 
 _KEY_BYTES = {SCRAM_SHA_256: 32, SCRAM_SHA_512: 64}
+_NEEDS_NEW_CLIENTS = (
+    "this is the first rule for a group of users or a config operation, so schema registries, consoles, "
+    "mirror links and backup jobs now need a release after 0.3.0: older registries and consoles ignore such "
+    "rules, even those that deny, and older links and restores fail on them"
+)
 
 
 def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
@@ -108,6 +116,8 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
     to_add, to_remove = _checked(request.add), _checked(request.remove)
     if any(acl.resource_type == SUBJECT for acl in to_add):
         check_level(image, SUBJECT_ACLS_FEATURE_LEVEL, "an ACL on a subject")
+    if newest := _first_team_rule(to_add):
+        check_level(image, TEAM_ACLS_FEATURE_LEVEL, f"the rule `{newest}`")
     if both := set(to_add) & set(to_remove):
         raise InvalidRequestError(f"the rule `{min(both)}` is both added and removed")
     added = [acl_to_record(acl) for acl in to_add if not image.access.has_acl(acl)]
@@ -120,6 +130,8 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
         *principal_warnings(image, {acl.principal for acl in to_add}),
         *_topic_warnings(image, to_add),
     ]
+    if newest and not _first_team_rule(chain.from_iterable(image.access.acls.values())):
+        warnings.insert(0, _NEEDS_NEW_CLIENTS)
     answer = AlterAclsResponse(added=added, removed=removed, warnings=warnings)
     return draft.decide(answer, validate_only=request.validate_only)
 
@@ -182,6 +194,10 @@ def _topic_warnings(image: ClusterImage, acls: Iterable[Acl]) -> Iterator[str]:
         if start and wanted not in names:
             known = names[start : names.index("\n", start)]
             yield f"{name!r} does not match the topic {known!r}: names are case-sensitive"
+
+
+def _first_team_rule(acls: Iterable[Acl]) -> Acl | None:
+    return next((acl for acl in acls if feature_level_of(acl) == TEAM_ACLS_FEATURE_LEVEL), None)
 
 
 def _checked(records: Sequence[AclRecord]) -> list[Acl]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
@@ -30,6 +31,7 @@ from streamkeep_coordinator.metadata.access import (
 )
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.reads import Reads
+from streamkeep_coordinator.services.unmatched import unmatched_principals
 from streamkeep_proto.v1.authorization_pb2 import (
     AlterAclsRequest,
     AlterAclsResponse,
@@ -50,6 +52,8 @@ ACLS_PER_PAGE = 2_000
 
 _NOT_ENFORCED = "ACLs are not enforced until the servers run with authorizer=acl"
 
+_logger = logging.getLogger(__name__)
+
 
 class AccessService:
     """Serves the RPCs that change and list users, ACLs and quotas. Reads are linearizable."""
@@ -57,6 +61,7 @@ class AccessService:
     def __init__(self, controller: Controller, reads: Reads, settings: AuthorizationSettings) -> None:
         self._controller = controller
         self._reads = reads
+        self._settings = settings
         self._super_users = settings.super_users
         self._warnings = [_NOT_ENFORCED] if settings.authorizer == "off" else []
 
@@ -81,7 +86,7 @@ class AccessService:
     ) -> Message:
         return await answer(self._controller, partial(decide, request=request), response)
 
-    async def _alter_acls(self, request: AlterAclsRequest, _info: CallInfo) -> AlterAclsResponse:
+    async def _alter_acls(self, request: AlterAclsRequest, info: CallInfo) -> AlterAclsResponse:
         """Change ACLs.
 
         The command runs on another thread, because computing its warnings scans all topics.
@@ -93,6 +98,12 @@ class AccessService:
         done.answer.warnings.extend(self._warnings)
         for principal in sorted({acl.principal for acl in request.add} & set(self._super_users)):
             done.answer.warnings.append(f"{principal} is a super user, to which no rule applies")
+        done.answer.warnings.extend(
+            unmatched_principals((acl.principal for acl in request.add), self._settings)
+        )
+        if info.headers.forwarded_for:  # Kafka's protocol cannot return warnings.
+            for warning in done.answer.warnings:
+                _logger.warning("ACLs from %s: %s", info.principal, warning)
         return done.answer
 
     async def _read(
@@ -110,17 +121,23 @@ class AccessService:
     def _check_access(self, image: ClusterImage, request: CheckAccessRequest) -> CheckAccessResponse:
         attempt = request.principal, request.host, request.operation, request.resource_type, request.name
         with validating():
-            check_attempt(*attempt)
-        decision = Authorizer(image.access.acls, self._super_users).decide(*attempt)
-        rules = [
-            acl for owner in {request.principal, ANY_PRINCIPAL} for acl in image.access.acls.get(owner, ())
-        ]
+            check_attempt(*attempt, groups=request.groups)
+        decision = Authorizer(image.access.acls, self._super_users).decide(
+            *attempt, frozenset(request.groups)
+        )
+        named = {request.principal, *request.groups}
+        rules = [acl for owner in {*named, ANY_PRINCIPAL} for acl in image.access.acls.get(owner, ())]
         misses = sorted(filter(None, (_near_miss(acl, request) for acl in rules)))
         return CheckAccessResponse(
             allowed=decision.allowed,
             reason=decision.reason,
             acl=None if decision.acl is None else acl_to_record(decision.acl),
-            warnings=[*self._warnings, *principal_warnings(image, [request.principal]), *misses[:10]],
+            warnings=[
+                *self._warnings,
+                *principal_warnings(image, named),
+                *unmatched_principals(named, self._settings),
+                *misses[:10],
+            ],
         )
 
 

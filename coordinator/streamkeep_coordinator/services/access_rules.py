@@ -22,10 +22,12 @@ from streamkeep_common.access.rules import (
 )
 from streamkeep_common.authorization.terms import (
     ALTER,
+    ALTER_CONFIGS,
     CLUSTER,
     CREATE,
     DELETE,
     DESCRIBE,
+    DESCRIBE_CONFIGS,
     GROUP,
     TOPIC,
     TRANSACTIONAL_ID,
@@ -67,7 +69,7 @@ async def _get_metadata(caller: Caller, request: GetMetadataRequest, proceed: Pr
     if request.all_topics:
         await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
         return response
-    _hide_named(caller, response.topics[: len(request.names)])
+    _hide_named(caller, response.topics[: len(request.names)], DESCRIBE)
     for topic in response.topics[len(request.names) :]:
         if refusal := caller.check_topic_id(DESCRIBE, topic.topic_id):
             topic.CopyFrom(TopicInfo(topic_id=topic.topic_id, error=to_proto(refusal)))
@@ -83,11 +85,15 @@ async def _list_topics(caller: Caller, request: ListTopicsRequest, proceed: Proc
 async def _describe_topics(
     caller: Caller, request: DescribeTopicsRequest, proceed: Proceed
 ) -> DescribeTopicsResponse:
+    """A description includes the settings. Without them, a link or a backup would assume the defaults."""
     response: DescribeTopicsResponse = await proceed(request)
+    needed = DESCRIBE, DESCRIBE_CONFIGS
     if request.names:
-        _hide_named(caller, response.topics)
+        _hide_named(caller, response.topics, *needed)
     else:
-        await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
+        await keep_visible(
+            response.topics, lambda topic: all(caller.may(each, TOPIC, topic.name) for each in needed)
+        )
     return response
 
 
@@ -100,7 +106,7 @@ async def _describe_topic_settings(
     """
     response: DescribeTopicSettingsResponse = await proceed(request)
     if request.names:
-        _hide_named(caller, response.topics)
+        _hide_named(caller, response.topics, DESCRIBE_CONFIGS)
     return response
 
 
@@ -122,9 +128,9 @@ async def _describe_cluster(
     return response
 
 
-def _hide_named(caller: Caller, topics: Iterable[Any]) -> None:
+def _hide_named(caller: Caller, topics: Iterable[Any], *needed: str) -> None:
     for topic in topics:
-        if refusal := caller.check_topic(DESCRIBE, topic.name):
+        if refusal := next(filter(None, (caller.check_topic(each, topic.name) for each in needed)), None):
             topic.CopyFrom(type(topic)(name=topic.name, error=to_proto(refusal)))
 
 
@@ -167,14 +173,14 @@ async def _alter_mirrors(caller: Caller, request: AlterMirrorsRequest, proceed: 
 
 
 async def _alter_topic_defaults(caller: Caller, request: AlterTopicDefaultsRequest, proceed: Proceed) -> Any:
-    response = await on_cluster(ALTER)(caller, request, proceed)
+    response = await on_cluster(ALTER_CONFIGS)(caller, request, proceed)
     for risk in response.risks:
         risk.topics[:] = [name for name in risk.topics if caller.sees_topic(name)]
     return response
 
 
-def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
-    checks = {"topics": lambda caller, topic: caller.check_topic(ALTER, topic.name)}
+def _alter_topics(method: UnaryMethod[Any, Any], operation: str) -> Rule:
+    checks = {"topics": lambda caller, topic: caller.check_topic(operation, topic.name)}
     return Rule(each_item(method, checks, "outcomes", lambda topic: {"name": topic.name}), audited=True)
 
 
@@ -223,18 +229,18 @@ COORDINATOR_RULES: Rules = {
     methods.DESCRIBE_CLUSTER: Rule(_describe_cluster),
     methods.CREATE_TOPICS: Rule(_create_topics, audited=True),
     methods.DELETE_TOPICS: Rule(_delete_topics, audited=True),
-    methods.ADD_PARTITIONS: _alter_topics(methods.ADD_PARTITIONS),
-    methods.ALTER_TOPIC_SETTINGS: _alter_topics(methods.ALTER_TOPIC_SETTINGS),
+    methods.ADD_PARTITIONS: _alter_topics(methods.ADD_PARTITIONS, ALTER),
+    methods.ALTER_TOPIC_SETTINGS: _alter_topics(methods.ALTER_TOPIC_SETTINGS, ALTER_CONFIGS),
     methods.ALTER_TOPIC_DEFAULTS: Rule(_alter_topic_defaults, audited=True),
     methods.ALTER_MIRRORS: Rule(_alter_mirrors, audited=True),
     methods.FIND_GROUP_HOSTS: Rule(_find_group_hosts),
     methods.FIND_TRANSACTION_HOSTS: Rule(_find_transaction_hosts),
     methods.DESCRIBE_FEATURES: _DESCRIBE_CLUSTER,
     methods.DESCRIBE_QUORUM: _DESCRIBE_CLUSTER,
-    methods.DESCRIBE_PROCESS_SETTINGS: _DESCRIBE_CLUSTER,
+    methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE_CONFIGS)),
     methods.LIST_USERS: _DESCRIBE_CLUSTER,
     methods.LIST_ACLS: _DESCRIBE_CLUSTER,
-    methods.LIST_QUOTAS: _DESCRIBE_CLUSTER,
+    methods.LIST_QUOTAS: Rule(on_cluster(DESCRIBE_CONFIGS)),
     methods.CHECK_ACCESS: _DESCRIBE_CLUSTER,
     methods.DESCRIBE_TIER: _DESCRIBE_CLUSTER,
     methods.ENABLE_TIER: _ALTER_CLUSTER,
@@ -248,7 +254,7 @@ COORDINATOR_RULES: Rules = {
     methods.REMOVE_COORDINATOR: _ALTER_CLUSTER,
     methods.TRANSFER_LEADERSHIP: _ALTER_CLUSTER,
     methods.ALTER_ACLS: _ALTER_CLUSTER,
-    methods.ALTER_QUOTA: _ALTER_CLUSTER,
+    methods.ALTER_QUOTA: Rule(on_cluster(ALTER_CONFIGS), audited=True),
     methods.ALTER_USER: Rule(whole_call(_check_alter_user), audited=True),
     methods.INITIALIZE_CLUSTER: Rule(whole_call(_check_initialize), audited=True, between_servers=True),
     methods.WATCH: BROKERS_ONLY,

@@ -13,8 +13,10 @@ A call that is refused, and a stream whose credentials expire or are revoked, en
 COMPATIBILITY: fields are only added; no number, type or name changes.
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -101,19 +103,29 @@ class WhoAmIResponse(_message.Message):
 
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     MECHANISM_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
+    EXPIRES_MS_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """The name that ACLs and quotas use, such as "User:alice"."""
     mechanism: _builtins.str
     """"certificate", "scram", "oidc" or "anonymous"."""
+    expires_ms: _builtins.int
+    """When the server stops accepting these credentials, in ms since 1970-01-01 UTC; 0 = never, or an older server."""
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The groups in the caller's token, as ACLs name them, such as "Group:oidc:sales". Sorted."""
+
     def __init__(
         self,
         *,
         principal: _builtins.str = ...,
         mechanism: _builtins.str = ...,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
+        expires_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mechanism", b"mechanism", "principal", b"principal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_ms", b"expires_ms", "groups", b"groups", "mechanism", b"mechanism", "principal", b"principal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

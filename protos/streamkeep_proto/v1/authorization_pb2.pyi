@@ -340,6 +340,7 @@ class CheckAccessRequest(_message.Message):
     OPERATION_FIELD_NUMBER: _builtins.int
     RESOURCE_TYPE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """Such as `User:alice`."""
     host: _builtins.str
@@ -350,6 +351,10 @@ class CheckAccessRequest(_message.Message):
     """As in AclRecord."""
     name: _builtins.str
     """The resource's name; empty for the cluster."""
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The groups in the principal's token, such as `Group:oidc:sales`."""
+
     def __init__(
         self,
         *,
@@ -358,10 +363,11 @@ class CheckAccessRequest(_message.Message):
         operation: _builtins.str = ...,
         resource_type: _builtins.str = ...,
         name: _builtins.str = ...,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "name", b"name", "operation", b"operation", "principal", b"principal", "resource_type", b"resource_type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "host", b"host", "name", b"name", "operation", b"operation", "principal", b"principal", "resource_type", b"resource_type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

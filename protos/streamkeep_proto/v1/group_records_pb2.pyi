@@ -451,6 +451,7 @@ class ConsumerMemberRecord(_message.Message):
     HOST_FIELD_NUMBER: _builtins.int
     HAS_LEFT_FIELD_NUMBER: _builtins.int
     UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_GROUPS_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     """The static member id; empty for a dynamic member."""
     client_id: _builtins.str
@@ -483,6 +484,10 @@ class ConsumerMemberRecord(_message.Message):
         be taking. Requires feature level 9.
         """
 
+    @_builtins.property
+    def principal_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The groups in its token, sorted, if it subscribes to a pattern. Requires feature level 17."""
+
     def __init__(
         self,
         *,
@@ -497,10 +502,11 @@ class ConsumerMemberRecord(_message.Message):
         host: _builtins.str = ...,
         has_left: _builtins.bool = ...,
         unconfirmed: _abc.Iterable[_groups_pb2.TopicPartitions] | None = ...,
+        principal_groups: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["subscription", b"subscription"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "has_left", b"has_left", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription", "unconfirmed", b"unconfirmed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "has_left", b"has_left", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "principal_groups", b"principal_groups", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription", "unconfirmed", b"unconfirmed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

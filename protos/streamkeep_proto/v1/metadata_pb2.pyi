@@ -1243,9 +1243,11 @@ class AclRecord(_message.Message):
     DENY_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
-    """`User:` and a name; `User:*` = everybody."""
+    """`User:` and a name; `User:*` = everybody. From feature level 17 on, also `Group:` and a name."""
     operation: _builtins.str
-    """read, write, create, delete, alter, describe, cluster-action, idempotent-write or all."""
+    """read, write, create, delete, alter, describe, cluster-action, idempotent-write or all. From feature level 17 on,
+    also describe-configs or alter-configs.
+    """
     resource_type: _builtins.str
     """topic, group, transactional-id, subject or cluster."""
     name: _builtins.str

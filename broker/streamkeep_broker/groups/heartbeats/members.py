@@ -70,6 +70,7 @@ class Heartbeat:
     principal: str = ""
     """The client's principal if ACLs are enforced, and otherwise empty."""
     host: str = ""
+    principal_groups: frozenset[str] = frozenset()
 
 
 class HeartbeatResult(NamedTuple):
@@ -140,8 +141,8 @@ class HeartbeatMembers:
             return HeartbeatResult(request.epoch)
         member = check_sender(group, Identity(request.member_id, request.instance_id, request.epoch))
         session = self._continue(group, member, request)
-        if (subscription := _subscription(request, member.about.subscription)) != member.about.subscription:
-            self._consumers.subscribe(group.name, member.member_id, subscription)
+        subscription = _subscription(request, member.about.subscription)
+        self._consumers.subscribe(group.name, member.member_id, subscription, request.principal_groups)
         return self._reconcile(group, member, session.reconciliation, request)
 
     def _join(self, group: Group, request: Heartbeat) -> _Session:
@@ -164,7 +165,7 @@ class HeartbeatMembers:
             session.reconciliation.forget_report(self._now_s())
             for topic_id, numbers in as_columns(group.members[request.member_id].held):
                 join.owned.add(topic_id=topic_id, partitions=numbers)
-        self._consumers.join(join, session, request.principal, request.host)
+        self._consumers.join(join, session, request.principal, request.host, request.principal_groups)
         return session
 
     def _check_instance_is_free(self, group: Group, request: Heartbeat) -> None:

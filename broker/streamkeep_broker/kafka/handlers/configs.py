@@ -54,6 +54,7 @@ from streamkeep_broker.kafka.wire.configs import (
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.access.rules import select
+from streamkeep_common.authorization import terms
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPIC
 from streamkeep_common.errors import InvalidSettingError, StreamkeepError
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
@@ -64,7 +65,7 @@ from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 _RESOURCES_PER_TURN: Final = 50
 """The number of resources that DescribeConfigs describes before it lets other tasks run."""
 
-_ALTER_ACCESS: Final = Access([(ALTER, TOPIC)], "For a broker, `alter` on the cluster.")
+_ALTER_ACCESS: Final = Access([(ALTER, TOPIC)], "For a broker, on the cluster. `alter-configs` is enough.")
 _UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics and brokers have configs.")
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The resource is listed more than once.")
 _NO_DEFAULTS: Final = Failure(
@@ -82,7 +83,10 @@ class ConfigHandlers(Handlers):
 
     # --- describing ---
 
-    @handles(DESCRIBE_CONFIGS, access=Access([(DESCRIBE, TOPIC)], "For a broker, `describe` on the cluster."))
+    @handles(
+        DESCRIBE_CONFIGS,
+        access=Access([(DESCRIBE, TOPIC)], "For a broker, on the cluster. `describe-configs` is enough."),
+    )
     async def describe_configs(self, request: DescribeConfigsRequest, call: Call) -> DescribeConfigsResponse:
         resources, _ = distinct(
             ((each.resource_type, each.resource_name), each) for each in request.resources
@@ -101,7 +105,7 @@ class ConfigHandlers(Handlers):
         return DescribeConfigsResponse(results=results)
 
     def _topic_configs(self, name: str, call: Call) -> Configs | Failure:
-        if failure := denial(call, DESCRIBE, name) or invalid_name(name):
+        if failure := denial(call, terms.DESCRIBE_CONFIGS, name) or invalid_name(name):
             return failure
         image = self.broker.image()
         if (topic := image.topic(name)) is None:
@@ -110,7 +114,7 @@ class ConfigHandlers(Handlers):
 
     async def _broker_configs(self, resource: DescribeConfigsResource, call: Call) -> Configs | Failure:
         settings, keys = self.broker.settings, resource.configuration_keys
-        if error := call.check(DESCRIBE, CLUSTER):
+        if error := call.check(terms.DESCRIBE_CONFIGS, CLUSTER):
             return Failure(error, "Authorization failed.")
         if not resource.resource_name:
             return describe_cluster_configs(self.broker.image())
@@ -126,11 +130,16 @@ class ConfigHandlers(Handlers):
             coordinator = {each.name: each.value for each in described.settings}
         return describe_broker(self.broker.image(), settings, call.listener, coordinator)
 
-    @handles(LIST_CONFIG_RESOURCES, access=Access([(DESCRIBE, CLUSTER)], "Omits topics without `describe`."))
+    @handles(
+        LIST_CONFIG_RESOURCES,
+        access=Access(
+            [(DESCRIBE, CLUSTER)], "`describe-configs` is enough. Omits topics without `describe`."
+        ),
+    )
     async def list_config_resources(
         self, request: ListConfigResourcesRequest, call: Call
     ) -> ListConfigResourcesResponse:
-        if error := call.check(DESCRIBE, CLUSTER):
+        if error := call.check(terms.DESCRIBE_CONFIGS, CLUSTER):
             return ListConfigResourcesResponse(error_code=error)
         image, kinds = self.broker.image(), set(request.resource_types) or set(ResourceType)
         if not kinds <= set(ResourceType):
@@ -209,7 +218,7 @@ class ConfigHandlers(Handlers):
         """Change one broker's replication throttles or, under the empty name, the cluster's defaults."""
         if resource.resource_type != ResourceType.BROKER:
             return _UNSUPPORTED
-        if error := call.check(ALTER, CLUSTER):
+        if error := call.check(terms.ALTER_CONFIGS, CLUSTER):
             return Failure(error, "Authorization failed.")
         if not re.fullmatch("[0-9]{0,9}", resource.resource_name):
             return Failure(ErrorCode.INVALID_REQUEST, "A broker's name is its id.")
@@ -256,7 +265,7 @@ class ConfigHandlers(Handlers):
         self, resource: IncrementalResource, call: Call, *, resets_others: bool
     ) -> AlterTopicSettings | Failure:
         name = resource.resource_name
-        if failure := denial(call, ALTER, name) or impossible_topic(name):
+        if failure := denial(call, terms.ALTER_CONFIGS, name) or impossible_topic(name):
             return failure
         if any(
             each.value is None and each.config_operation != ConfigOperation.DELETE

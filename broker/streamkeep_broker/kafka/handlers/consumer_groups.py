@@ -100,6 +100,7 @@ class ConsumerGroupHandlers(Handlers):
             peer=call.info.peer,
             principal=call.info.principal if is_restricted else "",
             host=call.info.host if is_restricted else "",
+            principal_groups=call.info.groups,
         )
 
     @handles(

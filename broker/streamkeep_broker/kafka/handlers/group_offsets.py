@@ -52,6 +52,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
     from_proto,
     raise_if_error,
+    to_proto,
 )
 from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage, PartitionImage
 from streamkeep_common.image.history import recovery_time_ms
@@ -59,6 +60,8 @@ from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_proto.v1.broker_pb2 import EARLIEST, ListOffsetsRequest
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
+    CommitOffsetsRequest,
+    CommitOffsetsResponse,
     DeleteOffsetsRequest,
     PartitionOffset,
     TopicOffsets,
@@ -153,6 +156,7 @@ class GroupOffsetHandlers(Handlers):
         sender = Identity(
             request.member_id, request.group_instance_id or "", request.generation_id_or_member_epoch
         )
+        outcome = None
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 check_principal(self.broker, call, name, sender)
@@ -160,8 +164,14 @@ class GroupOffsetHandlers(Handlers):
                 if has_member_epoch and call.version < 9:
                     raise UnsupportedFeatureError("a commit with a member epoch needs OffsetCommit version 9")
                 failures = shard.commit(name, offsets, kafka_sender=sender)
+            outcome = CommitOffsetsResponse(failures=failures)
         except StreamkeepError as error:
+            outcome = CommitOffsetsResponse(error=to_proto(error))
             return _fail_all(offsets, _commit_error(error, call.version))
+        finally:
+            if not sender.claims_membership:
+                reset = CommitOffsetsRequest(group=name, topics=offsets)
+                self.broker.access.audit_reset(call.info, call.api.name, reset, outcome)
         return {
             (each.topic_id, each.partition): _commit_error(from_proto(each.error), call.version)
             for each in failures

@@ -10,7 +10,7 @@ from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import quotas as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
-from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE
+from streamkeep_common.authorization.terms import ALTER, ALTER_CONFIGS, CLUSTER, DESCRIBE, DESCRIBE_CONFIGS
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.authorization_pb2 import AlterQuotaRequest, ListQuotasRequest
 
@@ -18,11 +18,13 @@ from streamkeep_proto.v1.authorization_pb2 import AlterQuotaRequest, ListQuotasR
 class QuotaHandlers(Handlers):
     """Lists and changes the quotas of users and client ids."""
 
-    @handles(wire.DESCRIBE_CLIENT_QUOTAS, access=Access([(DESCRIBE, CLUSTER)]))
+    @handles(
+        wire.DESCRIBE_CLIENT_QUOTAS, access=Access([(DESCRIBE, CLUSTER)], "`describe-configs` is enough.")
+    )
     async def describe(
         self, request: wire.DescribeClientQuotasRequest, call: Call
     ) -> wire.DescribeClientQuotasResponse:
-        found = cluster_denial(call, DESCRIBE) or await self._select(request, call)
+        found = cluster_denial(call, DESCRIBE_CONFIGS) or await self._select(request, call)
         if isinstance(found, Failure):
             return wire.DescribeClientQuotasResponse(error_code=found.code, error_message=found.message)
         return wire.DescribeClientQuotasResponse(entries=found)
@@ -40,11 +42,11 @@ class QuotaHandlers(Handlers):
             return Failure.of_cluster(error)
         return [entry for entry in map(quotas.to_entry, listed.quotas) if quotas.matches(request, entry)]
 
-    @handles(wire.ALTER_CLIENT_QUOTAS, access=Access([(ALTER, CLUSTER)]))
+    @handles(wire.ALTER_CLIENT_QUOTAS, access=Access([(ALTER, CLUSTER)], "`alter-configs` is enough."))
     async def alter(
         self, request: wire.AlterClientQuotasRequest, call: Call
     ) -> wire.AlterClientQuotasResponse:
-        refusal = cluster_denial(call, ALTER)
+        refusal = cluster_denial(call, ALTER_CONFIGS)
         changes, duplicates = distinct((_key(each), each) for each in request.entries)
         duplicate = Failure(ErrorCode.INVALID_REQUEST, "The entity is listed more than once.")
         items = [

@@ -35,7 +35,7 @@ from streamkeep_broker.kafka.wire.topics import (
     DeleteTopicState,
 )
 from streamkeep_common import methods
-from streamkeep_common.authorization.terms import ALTER, CREATE, DELETE, DESCRIBE, TOPIC
+from streamkeep_common.authorization.terms import ALTER, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, TOPIC
 from streamkeep_common.errors import InvalidTopicNameError, StreamkeepError
 from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, TopicImage
 from streamkeep_common.limits import ID_BYTES
@@ -115,7 +115,7 @@ class TopicHandlers(Handlers):
             message = f"Topic '{topic.name}' already exists." if exists else result.message
             return CreatableTopicResult(name=topic.name, error_code=result.code, error_message=message)
         assert isinstance(item, NewTopic)
-        if not call.may(DESCRIBE, TOPIC, topic.name):
+        if not call.may(DESCRIBE_CONFIGS, TOPIC, topic.name):
             return CreatableTopicResult(
                 name=topic.name,
                 topic_id=result.topic_id or NO_UUID,

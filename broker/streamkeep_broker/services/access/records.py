@@ -26,6 +26,7 @@ from streamkeep_common.authorization.terms import (
     CLUSTER_ACTION,
     DELETE,
     DESCRIBE,
+    DESCRIBE_CONFIGS,
     IDEMPOTENT_WRITE,
     READ,
     TOPIC,
@@ -50,7 +51,9 @@ async def _init_producer(
 
     The id is bound to the caller's principal, so that other principals cannot write with it.
     """
-    writes = caller.policy.authorizer().allows_any(caller.principal, caller.host, WRITE, TOPIC)
+    writes = caller.policy.authorizer().allows_any(
+        caller.principal, caller.host, WRITE, TOPIC, caller.info.groups
+    )
     if not (writes or caller.may(IDEMPOTENT_WRITE, CLUSTER)):
         require(caller.refuse("the caller has no write access to any topic"))
     response: InitProducerResponse = await proceed(request)
@@ -129,6 +132,6 @@ RECORD_RULES: Rules = {
     methods.UPLOAD_NOW: Rule(on_cluster(ALTER)),
     methods.REPAIR_UPLOADS: Rule(on_cluster(ALTER)),
     methods.DESCRIBE_LOAD: Rule(on_cluster(DESCRIBE)),
-    methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE)),
+    methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE_CONFIGS)),
     methods.REPLICATE: BROKERS_ONLY,
 }

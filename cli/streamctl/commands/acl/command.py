@@ -66,7 +66,8 @@ def _rule_options(function: F) -> F:
             "operations",
             multiple=True,
             metavar="NAME,...",
-            help="read, write, create, delete, alter, describe, cluster-action, idempotent-write or all.",
+            help="read, write, create, delete, alter, describe, describe-configs, alter-configs, "
+            "cluster-action, idempotent-write or all.",
         ),
     ):
         function = option(function)
@@ -112,6 +113,7 @@ def add(invocation: Invocation, /, *, dry_run: bool, **selection: Any) -> None:
     \b
     streamctl acl add User:shop --role writer --topic orders
     streamctl acl add User:bi --operation read --topic sales. --prefix
+    streamctl acl add Group:oidc:sales --role reader --topic orders
     streamctl acl add 'User:*' --operation delete --topic '*' --deny
 
     The name '*' matches every resource, and 'User:*' every user. Rules take effect within a second.
@@ -173,9 +175,21 @@ def remove(
 @click.argument("operation")
 @_resource_options
 @click.option("--host", default="", metavar="ADDRESS", help="The IP address that the client comes from.")
+@click.option(
+    "--member-of", "groups", multiple=True, metavar="Group:NAME", help="A group in the principal's token."
+)
 @cluster_options
 @pass_invocation
-def check(invocation: Invocation, /, *, principal: str, operation: str, host: str, **resources: Any) -> None:
+def check(
+    invocation: Invocation,
+    /,
+    *,
+    principal: str,
+    operation: str,
+    host: str,
+    groups: Sequence[str],
+    **resources: Any,
+) -> None:
     """Check whether a principal may perform an operation, and show the deciding rule. Exits with 1 if not.
 
     \b
@@ -188,9 +202,10 @@ def check(invocation: Invocation, /, *, principal: str, operation: str, host: st
     if len(asked) != 1:
         raise click.UsageError(f"give exactly one {_RESOURCE_OPTIONS}")
     with usage_errors():
-        check_attempt(principal, host, operation, *asked[0])
+        check_attempt(principal, host, operation, *asked[0], groups=groups)
     decision = ask(
-        invocation, lambda cluster: cluster.admin.check_access(principal, operation, *asked[0], host=host)
+        invocation,
+        lambda cluster: cluster.admin.check_access(principal, operation, *asked[0], host=host, groups=groups),
     )
     table = Table(("RESULT", "REASON"), [("allowed" if decision else "denied", decision.reason)])
     emit(invocation, {"allowed": decision.allowed, "reason": decision.reason}, table)

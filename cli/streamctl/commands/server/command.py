@@ -80,7 +80,8 @@ def _run_command(module: str, table: SettingsTable) -> click.Command:
         callback=run,
         params=[config, *map(_option, table)],
         help=f"Run a {table.scope} until SIGTERM. Flags override the environment, which overrides the file.",
-        epilog="Add a listener with flags such as --listeners.NAME.listen HOST:PORT.",
+        epilog="Add a listener with flags such as --listeners.NAME.listen HOST:PORT, and a token issuer "
+        "with flags such as --issuers.NAME.issuer URL.",
     )
     command.sections = table.sections
     return command

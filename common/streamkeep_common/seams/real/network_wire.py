@@ -64,8 +64,8 @@ TLS_SERVER_OPTIONS: Final[Options] = (
     *SERVER_OPTIONS,
     # Compressed messages would get around the limit on what is read before authentication.
     ("grpc.compression_enabled_algorithms_bitset", 1),
-    # Tokens with many claims exceed the default of 8 KiB.
-    ("grpc.max_metadata_size", 16 * 1024),
+    # Tokens with many claims, and the groups that a broker forwards, exceed the default of 8 KiB.
+    ("grpc.max_metadata_size", 40 * 1024),
 )
 
 _NUMBERS: Final = {status.value: status for status in Status}
