@@ -37,8 +37,9 @@ from streamkeep_common.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
-from streamkeep_common.findings import Finding, Severity, messages
+from streamkeep_common.findings import Finding, Severity, listed, messages
 from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_common.topics import SCHEMAS_TOPIC
 
 _PARTITIONS: Final = 2
 _CLEAN_UP_S: Final = 3.0
@@ -139,6 +140,7 @@ class _Rehearsal:
             source=config.source,
             destination=config.destination,
             topics=(self._name,),
+            exclude_topics=(SCHEMAS_TOPIC,),
             groups=(self._name,),
         )
         self._source = source
@@ -147,6 +149,10 @@ class _Rehearsal:
         self._progress = progress
 
     async def run(self) -> None:
+        if others := await self._other_topics():
+            why = f"it needs the link name {self._config.name}, which is in use for {listed(others)}"
+            self._report.add([codes.REHEARSAL_FAILED(why=why)])
+            return
         await self._clean_up()
         try:
             await admin_of(self._source).create_topic(self._name, partitions=_PARTITIONS)
@@ -161,6 +167,15 @@ class _Rehearsal:
             raise
         await self._clean_up()
 
+    async def _other_topics(self) -> set[str]:
+        """Return the topics of a real link with the temporary link's name, whose state must not be deleted.
+
+        Drills of earlier releases left that name on the registry's topic. The rehearsal leaves that topic
+        alone by naming its own in every operation.
+        """
+        sides = [await topics_of_link(each, self._config.name) for each in (self._source, self._destination)]
+        return {name for side in sides for name in side} - {self._name, SCHEMAS_TOPIC}
+
     async def _fail_over(self) -> list[int]:
         """Commit numbered test transactions, stop mirroring partway through, and fail over. Returns the list
         of transaction numbers that survived.
@@ -172,7 +187,7 @@ class _Rehearsal:
         await self._commit(self._source, range(6, 8))
         self._progress("failing over")
         began_s = self._source.clock.monotonic()
-        await failover(self._destination, self._config.name)
+        await failover(self._destination, self._config.name, topics=[self._name])
         self._report.failover_ms = _ms_since(self._source, began_s)
         offsets = (await admin_of(self._destination).list_group_offsets([self._name])).values_or_raise()
         kept = list(range(max(3, offsets[self._name][TopicPartition(self._name, 0)].offset)))
@@ -183,14 +198,14 @@ class _Rehearsal:
         await self._commit(self._destination, range(8, 10))
         self._progress("failing back")
         began_s = self._source.clock.monotonic()
-        await failback(self._config, self._source, self._destination)
+        await failback(self._config, self._source, self._destination, topics=[self._name])
         self._report.failback_ms = _ms_since(self._source, began_s)
         lost = list(range(len(kept), 8))
         await self._expect("after the failback", self._source, diverged_topic(self._name), lost)
         self._progress("switching back")
         reverse = self._config.reversed()
         async with self._running_link(reverse, self._destination, self._source):
-            moved = await switchover(reverse, self._destination, self._source)
+            moved = await switchover(reverse, self._destination, self._source, topics=[self._name])
         self._report.switchover_pause_ms = moved.pause_ms
         await self._commit(self._source, [10])
         await self._expect("after the switchover", self._source, self._name, [*kept, 8, 9, 10])
@@ -216,7 +231,7 @@ class _Rehearsal:
 
     async def _catch_up(self, link: str, source: Client, destination: Client) -> None:
         deadline_s = source.clock.monotonic() + _START_S
-        while not (mirrors := list((await topics_of_link(destination, link)).values())):
+        while (mirror := (await topics_of_link(destination, link)).get(self._name)) is None:
             if source.clock.monotonic() > deadline_s:
                 raise MirrorOperationError(
                     f"the drill's temporary mirror link did not create a mirror within {_START_S:g} s; "
@@ -224,7 +239,7 @@ class _Rehearsal:
                 )
             await source.clock.sleep(4 * POLL_S)
         async with StoredPoints(destination, link) as stored:
-            await stored.wait_for_source(source, mirrors, mirrors, _START_S)
+            await stored.wait_for_source(source, [mirror], [mirror], _START_S)
 
     async def _commit(self, client: Client, numbers: Sequence[int]) -> None:
         async with (
