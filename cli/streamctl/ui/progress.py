@@ -1,49 +1,132 @@
-"""Progress bars, which are drawn on stderr if that is a terminal."""
+"""Shows the progress of long work on stderr: a bar on a terminal, and otherwise an occasional line."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
+from time import monotonic
+from typing import TYPE_CHECKING
 
 import click
 
 from streamctl.escaping import escape_line
-from streamctl.ui.output import is_colourful, terminal_width
+from streamctl.text import seconds_text, size_text
+from streamctl.ui.output import is_colourful, note, terminal_width
+
+if TYPE_CHECKING:
+    from streamkeep_common.progress import OnProgress
 
 Advance = Callable[[int], None]
+
+BYTES = "bytes"
+FIRST_LINE_S, LINE_EVERY_S = 10.0, 30.0
 
 _CLEAR_LINE = "\x1b[K"
 
 
 @contextmanager
-def progress_bar(label: str, total: int) -> Iterator[Advance]:
-    """Show a progress bar, and yield a function that advances it by a given amount."""
-    if not is_colourful(sys.stderr):
-        yield _ignore
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+def show_progress(label: str, unit: str = BYTES) -> Iterator[OnProgress]:
+    """Yield a function that takes the work done and its total, and shows them with the rate and the time
+    left. Nothing is shown before its first call. `unit` is a plural, such as "records".
+    """
+    if is_colourful(sys.stderr):
+        with _bar(escape_line(label), unit) as draw:
+            yield draw
+    else:
+        yield _Lines(escape_line(label), unit).report
 
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task(label, total=total)
-        yield lambda amount: progress.advance(task, amount)
+
+class _Lines:
+    """Writes a line now and then, with the rate since the previous one. Short work writes none."""
+
+    def __init__(self, label: str, unit: str) -> None:
+        self._label = label
+        self._unit = unit
+        self._due_s = monotonic() + FIRST_LINE_S
+        self._since: tuple[float, int] | None = None
+
+    def report(self, done: int, total: int) -> None:
+        now_s = monotonic()
+        if self._since is None:
+            self._since = now_s, done
+        since_s, done_before = self._since
+        if now_s >= max(self._due_s, since_s + 1):
+            note(self._text(done, total, (done - done_before) / (now_s - since_s)))
+            self._since, self._due_s = (now_s, done), now_s + LINE_EVERY_S
+
+    def _text(self, done: int, total: int, rate: float) -> str:
+        text = f"{self._label}: {self._amount(done)}"
+        if total:
+            text += f" of {self._amount(total)} ({min(done * 100 // total, 100)} %)"
+        if rate > 0:
+            text += f", {self._amount(rate)}/s"
+            if total > done:
+                text += f", {seconds_text((total - done) / rate)} left"
+        return text
+
+    def _amount(self, number: float) -> str:
+        if self._unit == BYTES:
+            return size_text(number)
+        return f"{number:{'.2g' if number < 10 else ',.0f'}} {self._unit}"
 
 
 @contextmanager
-def bytes_bar(total_bytes: int | None) -> Iterator[Advance]:
-    """Like `progress_bar`, for bytes. Nothing is drawn if the total is unknown."""
-    if not total_bytes or not is_colourful(sys.stderr):
-        yield _ignore
-        return
+def _bar(label: str, unit: str) -> Iterator[OnProgress]:
+    from rich import progress as rich
     from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TimeRemainingColumn
 
-    columns = (BarColumn(bar_width=None), DownloadColumn(), TimeRemainingColumn(compact=True))
-    with Progress(*columns, console=Console(stderr=True), transient=True, expand=True) as progress:
-        task = progress.add_task("", total=total_bytes)
-        yield lambda amount: progress.advance(task, amount)
+    amounts = (
+        (rich.DownloadColumn(), rich.TransferSpeedColumn())
+        if unit == BYTES
+        else (rich.MofNCompleteColumn(), rich.TextColumn(f"{unit} {{task.fields[rate]}}"))
+    )
+    bar = rich.Progress(
+        rich.TextColumn("{task.description}", markup=False),
+        rich.BarColumn(bar_width=None),
+        *amounts,
+        rich.TimeRemainingColumn(compact=True),
+        console=Console(stderr=True),
+        transient=True,
+        expand=True,
+    )
+
+    def draw(done: int, total: int) -> None:
+        if not bar.tasks:
+            bar.add_task(label, completed=done, total=total or None, rate="")
+            bar.start()
+        (task,) = bar.tasks
+        rate = f"{task.speed:,.1f}/s" if unit != BYTES and task.speed else ""
+        bar.update(task.id, completed=done, total=total or None, rate=rate)
+
+    try:
+        yield draw
+    finally:
+        if bar.tasks:
+            bar.stop()
+
+
+@contextmanager
+def progress_bar(label: str, total: int | None, unit: str = "partitions") -> Iterator[Advance]:
+    """Like `show_progress`, for a caller that knows only each step's size. Without a total, show nothing."""
+    if not total:
+        yield lambda _amount: None
+        return
+    done = 0
+
+    def advance(amount: int) -> None:
+        nonlocal done
+        done += amount
+        report(done, total)
+
+    with show_progress(label, unit) as report:
+        advance(0)
+        yield advance
+
+
+def bytes_bar(total_bytes: int | None) -> AbstractContextManager[Advance]:
+    """Return the `progress_bar` for reading an input of this size."""
+    return progress_bar("read", total_bytes, BYTES)
 
 
 @contextmanager
@@ -61,7 +144,3 @@ def status_line() -> Iterator[Callable[[str], None]]:
         yield show
     finally:
         show("")
-
-
-def _ignore(amount: int, /) -> None:
-    del amount

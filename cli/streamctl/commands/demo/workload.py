@@ -58,7 +58,7 @@ async def stream(
     total = len(departures.values)
     acknowledged_s: list[float] = []
     broker_kill: BrokerKill | None = None
-    with progress_bar("departures sent", total) as advance:
+    with progress_bar("sent", total, "departures") as advance:
 
         async def acknowledged(deliveries: Deliveries) -> None:
             await deliveries

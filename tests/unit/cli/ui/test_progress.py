@@ -1,4 +1,4 @@
-"""How long `produce --file` goes on: drawn for a person who watches, and for nobody else."""
+"""Progress is a bar on a terminal, and an occasional line elsewhere."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from streamctl.ui.progress import bytes_bar
+from streamctl.ui.progress import bytes_bar, show_progress
 
 _ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
@@ -33,3 +33,21 @@ def test_nothing_is_drawn_into_a_pipe_nor_of_an_unknown_size(
     with bytes_bar(total_bytes) as advance:
         advance(5)
     assert capsys.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("unit", "step", "total", "first"),
+    [
+        ("bytes", 2**20, 100 * 2**20, "copying: 10.0 MiB of 100.0 MiB (10 %), 1.0 MiB/s, 90 s left"),
+        ("records", 500, 0, "copying: 5,000 records, 500 records/s"),
+        ("records", 0, 7, "copying: 0 records of 7 records (0 %)"),
+    ],
+)
+def test_a_pipe_gets_an_occasional_line(monkeypatch, capsys, unit, step, total, first):
+    second = 0
+    monkeypatch.setattr("streamctl.ui.progress.monotonic", lambda: second)
+    with show_progress("copying", unit) as report:
+        for second in range(80):
+            report(second * step, total)
+    out, err = capsys.readouterr()
+    assert (out, err.splitlines()[0], len(err.splitlines())) == ("", first, 3)
