@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from time import monotonic
+from time import monotonic  # noqa: TID251 - the person who watches lives in real time
 from typing import TYPE_CHECKING
 
 import click

@@ -43,7 +43,7 @@ def test_nothing_is_drawn_into_a_pipe_nor_of_an_unknown_size(
         ("records", 0, 7, "copying: 0 records of 7 records (0 %)"),
     ],
 )
-def test_a_pipe_gets_an_occasional_line(monkeypatch, capsys, unit, step, total, first):
+def test_a_pipe_gets_an_occasional_line(monkeypatch, capsys, *, unit, step, total, first):
     second = 0
     monkeypatch.setattr("streamctl.ui.progress.monotonic", lambda: second)
     with show_progress("copying", unit) as report:
