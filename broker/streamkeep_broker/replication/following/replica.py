@@ -30,6 +30,7 @@ from streamkeep_common.errors import (
     DiskFullError,
     FencedLeaderEpochError,
     NotLeaderError,
+    ReplicaNotAvailableError,
     StaleBrokerEpochError,
     StreamkeepError,
     UnknownLeaderEpochError,
@@ -43,6 +44,7 @@ from streamkeep_proto.v1.replication_pb2 import FollowerAck, FollowStart, Replic
 _EXPECTED = (
     FencedLeaderEpochError,
     NotLeaderError,
+    ReplicaNotAvailableError,
     StaleBrokerEpochError,
     UnknownLeaderEpochError,
     UnknownPartitionError,

@@ -15,9 +15,10 @@ from typing import NamedTuple
 NEAR_S = 0.2
 """A follower outside the ISR that was caught up this recently counts as only slightly behind.
 
-The leader briefly pauses the high watermark so that such a follower can reach it and join the ISR.
+The leader at once pauses the high watermark so that such a follower can reach it and join the ISR.
 """
 HOLD_S = 0.4
+"""The least time that a pause of the high watermark gives a follower to reach it."""
 HOLD_EVERY_S = 5.0
 
 
@@ -97,10 +98,11 @@ class IsrRules(NamedTuple):
         has_start = candidate.log_start_offset >= self.log_start_offset
         return self._is_welcome(candidate) and has_start and end is not None and end >= self.joining_end
 
-    def is_near(self, candidate: Candidate) -> bool:
-        """Return whether a healthy follower is slightly too far behind to join the ISR."""
-        trails = self._is_welcome(candidate) and not self.may_join(candidate)
-        return trails and self.now_s - candidate.seen_caught_up_s <= NEAR_S
+    def trails(self, candidate: Candidate, pace_s: float) -> bool:
+        """Return whether a healthy follower is too far behind to join the ISR, but could stay in it."""
+        as_member = candidate._replace(caught_up_s=candidate.seen_caught_up_s)
+        is_outside = self._is_welcome(candidate) and not self.may_join(candidate)
+        return is_outside and self.may_stay(as_member, pace_s)
 
     def _is_welcome(self, candidate: Candidate) -> bool:
         return candidate.is_fit and (self.is_short or not candidate.is_full)
@@ -126,7 +128,8 @@ class IsrChanges:
         self.in_flight = False
         self._unsettled = False
         self._held_for: tuple[int, ...] = ()
-        self._held_since_s = -HOLD_EVERY_S
+        self._held_until_s = -math.inf
+        self._trailing_since_s: dict[int, float] = {}
 
     @property
     def awaited(self) -> tuple[int, ...]:
@@ -146,6 +149,8 @@ class IsrChanges:
             return
         self.partition_epoch = partition_epoch
         self.additions = self._held_for = ()
+        for each in committed:
+            self._trailing_since_s.pop(each, None)
         self.in_flight = self._unsettled = False
 
     def wanted(
@@ -171,22 +176,36 @@ class IsrChanges:
         changed = frozenset(wanted) != frozenset(self.committed)
         return wanted if changed or self._unsettled or completes_move else None
 
-    def begin_hold(self, candidates: Iterable[Candidate], rules: IsrRules) -> None:
-        """Pause the high watermark if slightly lagging followers could then join the ISR.
+    def begin_hold(self, candidates: Sequence[Candidate], rules: IsrRules) -> None:
+        """Pause the high watermark if trailing followers could then join the ISR.
 
-        It is paused at most once every `HOLD_EVERY_S` seconds.
+        The pause lasts at most twice their delay, within the allowed lag, and pauses are `HOLD_EVERY_S`
+        apart. A follower that is not near must first stay within the allowed lag for that long. Writes thus
+        wait neither for one that is about to catch up anyway, nor for one that would soon be removed again.
         """
-        if self._held_for or rules.now_s - self._held_since_s < HOLD_EVERY_S:
+        now_s = rules.now_s
+        pace_s = rules.pace_s(each for each in candidates if each.broker_id in self.committed)
+        delays_s = {
+            each.broker_id: now_s - each.seen_caught_up_s
+            for each in candidates
+            if each.broker_id not in self.committed and rules.trails(each, pace_s)
+        }
+        self._trailing_since_s = {each: self._trailing_since_s.get(each, now_s) for each in delays_s}
+        if self._held_for or now_s - self._held_until_s < HOLD_EVERY_S:
             return
-        outside = [each for each in candidates if each.broker_id not in self.committed]
-        self._held_for = tuple(each.broker_id for each in outside if rules.is_near(each))
+        self._held_for = tuple(
+            each
+            for each, since_s in self._trailing_since_s.items()
+            if delays_s[each] <= NEAR_S or now_s - since_s >= rules.replica_lag_s
+        )
         if self._held_for:
-            self._held_since_s = rules.now_s
+            longest_s = max(delays_s[each] for each in self._held_for)
+            self._held_until_s = now_s + max(HOLD_S, min(2 * longest_s, rules.replica_lag_s))
 
     def end_hold(self, now_s: float) -> bool:
         """End the high watermark's pause if it has lasted long enough, and return whether it was ended."""
         # The pause lets a follower that is nearly caught up reach the high watermark and join the ISR.
-        is_over = bool(self._held_for) and now_s - self._held_since_s >= HOLD_S
+        is_over = bool(self._held_for) and now_s >= self._held_until_s
         if is_over:
             self._held_for = ()
         return is_over

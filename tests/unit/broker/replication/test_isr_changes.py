@@ -184,3 +184,23 @@ def test_slow_followers_leave_only_if_that_speeds_up_writes(lags_s, advancing, r
         for number, lag_s in enumerate(lags_s, start=2)
     ]
     assert IsrChanges(1, (1, 2, 3), 1).wanted(followers, RULES._replace(required=required)) == wanted
+
+
+@pytest.mark.parametrize(
+    ("delay_at", "longest_s"),
+    [
+        pytest.param(lambda _: 0.5, 1.0, id="steady"),
+        pytest.param(lambda _: 2.9, 3.0, id="just within the allowed lag"),
+        pytest.param(lambda _: 3.1, 0, id="beyond it"),
+        pytest.param(lambda second: 2 + second % 2, 0, id="beyond it again and again"),
+        pytest.param(lambda second: max(12 - 2 * second, 0.1), HOLD_S, id="catching up"),
+    ],
+)
+def test_the_watermark_waits_for_a_follower_that_could_stay_and_only_as_long_as_it_needs(delay_at, longest_s):
+    changes, held_s = IsrChanges(1, (1, 2), 0), 0
+    for second in (tenth / 10 for tenth in range(80)):
+        slow = candidate(3, end=79, seen_caught_up_s=50 + second - delay_at(second))
+        changes.end_hold(50 + second)
+        changes.begin_hold([candidate(2), slow], RULES._replace(now_s=50 + second))
+        held_s += 0.1 * len(changes.awaited)
+    assert held_s == pytest.approx(longest_s, abs=0.11)
