@@ -20,6 +20,7 @@ from streamkeep_common.seams import Clock, Worker
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.images import Images
 from streamkeep_coordinator.metadata import Command, Decision
+from streamkeep_coordinator.metadata.placement.rates import reshare_throttles
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 
 R = TypeVar("R")
@@ -157,6 +158,10 @@ def _decide(command: Command[R], image: ClusterImage) -> tuple[Decision[R], Clus
     Either step can be slow, so they are in one function that the caller can run on another thread.
     """
     decision = command(image)
-    if decision.records:
-        image, _ = apply(image, decision.records, image.index + 1)
-    return decision, image
+    if not decision.records:
+        return decision, image
+    after, delta = apply(image, decision.records, image.index + 1)
+    if rates := reshare_throttles(image, after, delta):
+        decision = Decision((*decision.records, *rates), decision.answer)
+        after, _ = apply(image, decision.records, image.index + 1)
+    return decision, after

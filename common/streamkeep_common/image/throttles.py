@@ -65,13 +65,21 @@ def move_rates(image: ClusterImage) -> dict[tuple[bytes, int], int]:
     }
     copies = Counter(end for listed in ends.values() for end in listed)
     shares = {
-        end: min(max(rate // count, 1), _MAX_RATE_BYTES)
+        end: min(max(rate // _rounded_up(count), 1), _MAX_RATE_BYTES)
         for end, count in copies.items()
         if (rate := parse_integer(stored.get(rate_key(*end), stored.get(end[0], "")), ConfigType.LONG))
         is not None
     }
     limits = {move: [shares[end] for end in listed if end in shares] for move, listed in ends.items()}
     return {move: min(rates) for move, rates in limits.items() if rates}
+
+
+def _rounded_up(copies: int) -> int:
+    """Round a count above 64 up by at most 3 %, so that in a large plan not every move that ends changes the
+    rates of all the others.
+    """
+    step = 1 << max(copies.bit_length() - 6, 0)
+    return copies + -copies % step
 
 
 def _stored(image: ClusterImage, topics: list[TopicImage]) -> Mapping[str, str]:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
-from streamkeep_common.image import ClusterImage, PartitionImage
+from streamkeep_common.image import ClusterImage, ImageDelta, PartitionImage
 from streamkeep_common.image.throttles import move_rates
 from streamkeep_coordinator.metadata.partition_changes import placement_record
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
+
+MAX_RESHARED = 5_000
+"""How many rates may accompany another change, so that its entry still fits in a message."""
 
 
 def with_rate(partition: PartitionImage, rate_bytes: int) -> MetadataRecord:
@@ -28,6 +32,25 @@ def share_throttles(before: ClusterImage, after: ClusterImage) -> list[MetadataR
     """
     changed = _changed_shares(before, after)
     return [with_rate(partition, new) for partition, old, new in changed if partition.move_rate_bytes == old]
+
+
+def reshare_throttles(before: ClusterImage, after: ClusterImage, delta: ImageDelta) -> list[MetadataRecord]:
+    """Return the records that keep the throttles divided among the moves that continue through any change,
+    such as another move's end, an election or a topic's deletion.
+    """
+
+    def was_copying(partition: PartitionImage) -> bool:
+        earlier = before.partition(partition.topic_id, partition.partition)
+        return earlier is not None and bool(earlier.adding_replicas)
+
+    touched = chain(delta.changed_partitions, *(topic.partitions for topic in delta.removed_topics))
+    if not any(each.adding_replicas or was_copying(each) for each in touched):
+        return []
+    return [
+        with_rate(partition, new)
+        for partition, old, new in _changed_shares(before, after)
+        if partition.move_rate_bytes == old and was_copying(partition)
+    ][:MAX_RESHARED]
 
 
 def _changed_shares(before: ClusterImage, after: ClusterImage) -> Iterator[tuple[PartitionImage, int, int]]:
