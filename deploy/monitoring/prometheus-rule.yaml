@@ -191,6 +191,11 @@ spec:
       for: 15m
       labels: {severity: warning}
       annotations: {summary: "group {{ $labels.group }} is {{ $value | humanize }} records behind in {{ $labels.topic }}, and the lag is growing"}
+    - alert: StreamkeepGroupLagsOmitted
+      expr: sum by (namespace) (streamkeep_group_lags_omitted) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "the lag of {{ $value | humanize }} pairs of group and topic is not exported, so no alert covers them"}
 
   - name: streamkeep-queues
     rules:

@@ -15,7 +15,8 @@ from streamkeep_common.limits import MAX_SUBSCRIBED_TOPICS
 _INT16 = struct.Struct(">h")
 _INT32 = struct.Struct(">i")
 _VERSION = _INT16.pack(0)
-_NO_USER_DATA = _INT32.pack(-1)
+_NO_USER_DATA = _INT32.pack(0)
+"""Empty rather than null, which is as valid but crashes @platformatic/kafka."""
 
 
 def decode_subscription(data: bytes) -> list[str] | None:

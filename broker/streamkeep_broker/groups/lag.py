@@ -5,12 +5,15 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from typing import NamedTuple
 
 from streamkeep_broker.groups.describe import classic_partitions
 from streamkeep_broker.groups.group import Group, Partition
+from streamkeep_broker.groups.offsets import read_topics
 from streamkeep_broker.groups.topics import Topics
+
+RANK_STEP_S = 60
 
 
 class OffsetRange(NamedTuple):
@@ -36,11 +39,24 @@ class GroupPositions(NamedTuple):
         return cls(group.name, group.member_count, offsets)
 
 
+class GroupUse(NamedTuple):
+    """The ids of the topics that a group's members read, and when it last committed or became empty."""
+
+    topic_ids: Set[bytes]
+    used_ms: int
+
+    @classmethod
+    def of(cls, group: Group, topics: Topics) -> GroupUse:
+        read = set(read_topics(group, topics)) if group.member_count else set()
+        committed_ms = max((each.commit_time_ms for each in group.offsets.values()), default=0)
+        return cls(read, max(committed_ms, group.record.empty_since_ms))
+
+
 class TopicLag(NamedTuple):
     """One group's lag in one topic, in `records`.
 
     `stalled_s` is the longest time for which one of the partitions has had unread records and an unchanged
-    committed offset.
+    committed offset. It is 0 in a topic that the group's members have left.
     """
 
     group: str
@@ -48,6 +64,18 @@ class TopicLag(NamedTuple):
     topic_id: bytes
     records: int
     stalled_s: float
+    is_read: bool
+    used_ms: int
+
+    def importance(self, latest_used_ms: int) -> tuple[bool, int, int]:
+        """Return the key by which a limited export keeps the largest.
+
+        Topics that members read come first, with the stalled ones ahead, and then the groups that were used
+        most recently. Times count in whole steps, within which the lag decides.
+        """
+        if self.is_read:
+            return True, int(self.stalled_s // RANK_STEP_S), self.records
+        return False, -((latest_used_ms - self.used_ms) // (RANK_STEP_S * 1_000)), self.records
 
 
 class LagTracker:
@@ -65,18 +93,21 @@ class LagTracker:
         self._previous, self._current = self._current, {}
 
     def measure(
-        self, group: GroupPositions, ranges: Mapping[Partition, OffsetRange], now_s: float
+        self, group: GroupPositions, use: GroupUse, ranges: Mapping[Partition, OffsetRange], now_s: float
     ) -> Iterator[TopicLag]:
-        """Return the group's lag per topic, skipping partitions that are missing from `ranges`."""
+        """Yield the group's lag per topic, skipping partitions that are missing from `ranges`."""
         topics: dict[bytes, tuple[int, float]] = {}
         for partition, offset in group.offsets.items():
             if (held := ranges.get(partition)) is None:
                 continue
             lag = max(0, held.end - max(held.start, offset))
-            stalled_s = now_s - self._stalled_since(group.name, partition, offset, now_s) if lag else 0.0
+            is_due = lag and (partition[0] in use.topic_ids or not group.members)
+            stalled_s = now_s - self._stalled_since(group.name, partition, offset, now_s) if is_due else 0.0
             records, longest_s = topics.get(partition[0], (0, 0.0))
             topics[partition[0]] = records + lag, max(longest_s, stalled_s)
-        return (TopicLag(group.name, group.members, topic_id, *each) for topic_id, each in topics.items())
+        for topic_id, (records, stalled_s) in topics.items():
+            is_read = topic_id in use.topic_ids
+            yield TopicLag(group.name, group.members, topic_id, records, stalled_s, is_read, use.used_ms)
 
     def _stalled_since(self, group: str, partition: Partition, offset: int, now_s: float) -> float:
         previous_offset, since_s = self._previous.get((group, partition), (offset, now_s))

@@ -170,7 +170,7 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
     of the partitions has an offset pending in a transaction.
     """
     changes = []
-    read = set(_read_topics(group, topics))
+    read = set(read_topics(group, topics))
     for topic in partitions:
         if topic.topic_id in read:
             raise GroupSubscribedError(
@@ -211,7 +211,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     expires.
     """
     since_ms = group.record.empty_since_ms
-    read = set(_read_topics(group, topics))
+    read = set(read_topics(group, topics))
     expired = [
         partition
         for partition, offset in group.offsets.items()
@@ -229,7 +229,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     return changes
 
 
-def _read_topics(group: Group, topics: Topics) -> Iterator[bytes]:
+def read_topics(group: Group, topics: Topics) -> Iterator[bytes]:
     """Yield the ids of the topics that the group's members subscribe to.
 
     A member whose subscription cannot be parsed is assumed to subscribe to any topic.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from streamkeep_broker.groups.group import Partition
 from streamkeep_broker.groups.host import GROUPS_AT_ONCE, GroupHost
-from streamkeep_broker.groups.lag import GroupPositions, LagTracker, OffsetRange, TopicLag
+from streamkeep_broker.groups.lag import GroupPositions, GroupUse, LagTracker, OffsetRange, TopicLag
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
@@ -51,19 +51,22 @@ class LagMonitor:
 
         Log end offsets are read before committed offsets, so that a commit in between cannot inflate the lag.
         """
-        await self._update_ranges({each for group in await self._positions() for each in group.offsets})
+        await self._update_ranges({each for group, _ in await self._positions() for each in group.offsets})
         self._tracker.begin_round()
         lags: list[TopicLag] = []
-        for number, group in enumerate(await self._positions(), start=1):
-            lags += self._tracker.measure(group, self._ranges, self._host.clock.monotonic())
+        for number, (group, use) in enumerate(await self._positions(), start=1):
+            lags += self._tracker.measure(group, use, self._ranges, self._host.clock.monotonic())
             if number % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         self._lags = lags
 
-    async def _positions(self) -> list[GroupPositions]:
-        positions: list[GroupPositions] = []
+    async def _positions(self) -> list[tuple[GroupPositions, GroupUse]]:
+        positions: list[tuple[GroupPositions, GroupUse]] = []
         for shard in self._host:
-            positions += (GroupPositions.of(group, self._host.topics) for group in shard.store.groups)
+            topics = self._host.topics
+            positions += (
+                (GroupPositions.of(each, topics), GroupUse.of(each, topics)) for each in shard.store.groups
+            )
             await asyncio.sleep(0)
         return positions
 

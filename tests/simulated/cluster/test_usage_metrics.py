@@ -93,6 +93,30 @@ async def test_only_the_groups_with_most_lag_are_exported(stage):
 
 
 @staged()
+async def test_live_and_recently_used_groups_are_exported_before_abandoned_ones(stage):
+    await stage.fill(10)
+    await commit(stage, "g", {0: 9, 1: 10})
+    await commit(stage, "abandoned", {0: 0})
+    await stage.sleep(70)
+    await commit(stage, "recent", {0: 5})
+    await anext(await stage.member())
+    for limit, expected in ((1, {"g/in"}), (2, {"g/in", "recent/in"})):
+        with patch.object(broker_metrics, "MAX_GROUP_TOPICS", limit):
+            assert (await measured(stage, "group_lag_records")).keys() == expected
+
+
+@staged()
+async def test_a_live_group_is_not_stalled_in_a_topic_that_it_has_left(stage):
+    await stage.fill(10)
+    await (await (await stage.producer("")).send("out", b"x", partition=0))
+    await commit(stage, "g", {0: 0}, topic="out")
+    await anext(await stage.member())
+    stalled = await measured(stage, "group_stalled_seconds")
+    assert stalled["g/in"] > stalled["g/out"] == 0
+    assert scrape(stage, "group_lag_records")["g/out"] == 1
+
+
+@staged()
 async def test_traffic_is_counted_once_by_topic_and_goes_with_the_topic(stage):
     await stage.fill(10)
     await stage.read("in")

@@ -80,6 +80,7 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepGroupFallingBehind": {
         f'streamkeep_group_lag_records{{{GROUP}, topic="t"}}': "large and rising"
     },
+    "StreamkeepGroupLagsOmitted": {f"streamkeep_group_lags_omitted{{{LABELS}}}": "12"},
     "StreamkeepQueueHasDeadLetters": {f'streamkeep_queue_records{{{QUEUE}, state="dead"}}': "2"},
     "StreamkeepQueueJobsExpired": {
         f'streamkeep_queue_outcomes_total{{{QUEUE}, outcome="expired"}}': "rising"
