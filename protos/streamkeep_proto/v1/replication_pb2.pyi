@@ -424,6 +424,8 @@ class HashReplica(_message.Message):
     FROM_OFFSET_FIELD_NUMBER: _builtins.int
     TO_OFFSET_FIELD_NUMBER: _builtins.int
     LAST_VALUES_FIELD_NUMBER: _builtins.int
+    HASH_ID_FIELD_NUMBER: _builtins.int
+    PROGRESS_OF_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -434,6 +436,10 @@ class HashReplica(_message.Message):
     """Only frames that end at or below this offset are hashed; -1 = the replica's high watermark."""
     last_values: _builtins.bool
     """Hash the last value of each key instead of the raw bytes, which may differ between compacted replicas."""
+    hash_id: _builtins.int
+    """A random number by which other requests can ask how far this hash has got; 0 = none."""
+    progress_of: _builtins.int
+    """Also return the progress of this replica's running hash with this hash_id; 0 = none. Send it with an empty range."""
     def __init__(
         self,
         *,
@@ -442,10 +448,12 @@ class HashReplica(_message.Message):
         from_offset: _builtins.int = ...,
         to_offset: _builtins.int = ...,
         last_values: _builtins.bool = ...,
+        hash_id: _builtins.int = ...,
+        progress_of: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_offset", b"from_offset", "last_values", b"last_values", "partition", b"partition", "to_offset", b"to_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_offset", b"from_offset", "hash_id", b"hash_id", "last_values", b"last_values", "partition", b"partition", "progress_of", b"progress_of", "to_offset", b"to_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -492,6 +500,7 @@ class ReplicaHash(_message.Message):
     HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     COMPACTED_END_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -520,6 +529,10 @@ class ReplicaHash(_message.Message):
     def error(self) -> _errors_pb2.Error:
         """Absent on success."""
 
+    @_builtins.property
+    def progress(self) -> Global___HashProgress:
+        """The progress that progress_of asks for; absent if no such hash is running."""
+
     def __init__(
         self,
         *,
@@ -534,11 +547,42 @@ class ReplicaHash(_message.Message):
         high_watermark: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
         compacted_end: _builtins.int = ...,
+        progress: Global___HashProgress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "error", b"error", "from_offset", b"from_offset", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "sha256", b"sha256", "size_bytes", b"size_bytes", "to_offset", b"to_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "error", b"error", "from_offset", b"from_offset", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "progress", b"progress", "sha256", b"sha256", "size_bytes", b"size_bytes", "to_offset", b"to_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaHash: _TypeAlias = ReplicaHash  # noqa: Y015
+
+@_typing.final
+class HashProgress(_message.Message):
+    """How far a running hash has got."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    READ_BYTES_FIELD_NUMBER: _builtins.int
+    TOTAL_BYTES_FIELD_NUMBER: _builtins.int
+    IS_QUEUED_FIELD_NUMBER: _builtins.int
+    read_bytes: _builtins.int
+    """The bytes read so far. With last_values, the log is read several times."""
+    total_bytes: _builtins.int
+    """An estimate of the bytes that will be read in all."""
+    is_queued: _builtins.bool
+    """The hash has not begun, because the log is being compacted or hashed for someone else."""
+    def __init__(
+        self,
+        *,
+        read_bytes: _builtins.int = ...,
+        total_bytes: _builtins.int = ...,
+        is_queued: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_queued", b"is_queued", "read_bytes", b"read_bytes", "total_bytes", b"total_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HashProgress: _TypeAlias = HashProgress  # noqa: Y015
