@@ -1,4 +1,4 @@
-"""A downloaded block of an object, in which frames are found by offset and records by time.
+"""A downloaded block of an object, or part of one, in which frames are found by offset and records by time.
 
 This module performs no I/O.
 """
@@ -8,30 +8,97 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator
+from typing import NamedTuple, Self
 
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.read import LogSlice
-from streamkeep_common.errors import CorruptDataError
+from streamkeep_common.errors import CorruptBatchError, CorruptDataError
+from streamkeep_common.limits import KIB
 from streamkeep_common.records.decode import decode_batch
-from streamkeep_common.records.frame import FrameHeader
+from streamkeep_common.records.frame import FRAME_HEADER_BYTES, FrameHeader, unpack_header, verify_records
 from streamkeep_common.tier.objects import check_block, frames_of
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from streamkeep_proto.v1.tier_pb2 import TierBlock
 
+MIN_PART_BYTES = 64 * KIB
+_FRAMES_PER_CUT = 4
+"""A part that may end within a frame has room for this many, since the cut frame is downloaded again."""
+
+
+class Place(NamedTuple):
+    """Where a frame begins in its object."""
+
+    position: int
+    frame_bytes: int = 0
+    """Its size, or 0 if that is unknown."""
+    largest_bytes: int = 0
+    """The size of the largest frame that is known nearby."""
+
+    def part(self, block: TierBlock, max_bytes: int) -> range:
+        """Return the bytes of the block to download for a read from here. They include one more header."""
+        size_bytes = max(max_bytes, MIN_PART_BYTES)
+        if not self.frame_bytes or size_bytes < _FRAMES_PER_CUT * self.largest_bytes:
+            size_bytes = self.frame_bytes
+        return range(
+            self.position,
+            min(self.position + size_bytes + FRAME_HEADER_BYTES, block.position + block.size_bytes),
+        )
+
 
 class Block:
-    """A block that has passed its checksum. Creating one takes a while, and raises DamagedObjectError."""
+    """Frames that have passed their checksums. Creating one takes a while, and raises DamagedObjectError."""
 
-    def __init__(self, described: TierBlock, data: bytes, key: str) -> None:
-        check_block(described, data, key)
+    def __init__(self, data: bytes, key: str, position: int, offset: int) -> None:
+        self.end_offset = offset
         self._data = data
         self._key = key
+        self._position = position
         self._positions = array("q", [0])
         self._next_offsets = array("q")
+        self._largest_bytes = 0
+
+    @classmethod
+    def whole(cls, described: TierBlock, data: bytes, key: str) -> Self:
+        check_block(described, data, key)
+        block = cls(data, key, described.position, described.base_offset)
+        for _, header in frames_of(data, key):
+            block._add(header)
+        return block
+
+    @classmethod
+    def part(cls, described: TierBlock, data: bytes, key: str, span: range, offset: int) -> Self:
+        """Take the whole frames among the bytes `span` of an object, the first of which is at `offset`."""
+        block, block_end = cls(data, key, span.start, offset), described.position + described.size_bytes
+        if len(data) != len(span):
+            raise DamagedObjectError.of(key, f"it ends before byte {span.stop}")
         for position, header in frames_of(data, key):
-            self._positions.append(position + header.frame_bytes)
-            self._next_offsets.append(header.next_offset)
+            end = position + header.frame_bytes
+            if header.base_offset != offset or span.start + end > block_end:
+                raise DamagedObjectError.of(key, f"its batch at offset {offset} does not match its index")
+            if end <= len(data):
+                try:
+                    verify_records(header, memoryview(data)[end - header.records_bytes : end])
+                except CorruptBatchError as error:
+                    raise DamagedObjectError.of(key, f"at offset {offset}, {error.message}") from error
+                block._add(header)
+                offset = header.next_offset
+            if end + FRAME_HEADER_BYTES > len(data):
+                break
+        return block
+
+    def _add(self, header: FrameHeader) -> None:
+        self._positions.append(self._positions[-1] + header.frame_bytes)
+        self._next_offsets.append(header.next_offset)
+        self.end_offset = header.next_offset
+        self._largest_bytes = max(self._largest_bytes, header.frame_bytes)
+
+    def place_of(self, offset: int) -> Place:
+        """Return the place of the frame at `offset`, which is one of these frames or the next."""
+        position = self._positions[bisect_right(self._next_offsets, offset)]
+        has_header = position + FRAME_HEADER_BYTES <= len(self._data)
+        frame_bytes = unpack_header(self._data, position).frame_bytes if has_header else 0
+        return Place(self._position + position, frame_bytes, max(frame_bytes, self._largest_bytes))
 
     def slice(self, offset: int, *, max_bytes: int, end_offset: int) -> LogSlice:
         """Return whole frames from the one that contains `offset`, as `PartitionLog.read` does."""

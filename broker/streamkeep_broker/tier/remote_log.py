@@ -1,9 +1,14 @@
-"""The part of a partition's log that is in the bucket: its manifest, and reads and lookups in its objects."""
+"""The part of a partition's log that is in the bucket: its manifest, and reads and lookups in its objects.
+
+A reader gets whole blocks, and some in advance, if it is fast or the broker has room to hold them for it.
+Otherwise only the part of a block that it has asked for is downloaded.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TypeVar
@@ -12,10 +17,11 @@ from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.read import LogSlice
-from streamkeep_broker.tier.blocks import Block, may_be_later
-from streamkeep_broker.tier.downloads import Downloads, NotReadyError, Wake, Wanted
+from streamkeep_broker.tier.blocks import Block, Place, may_be_later
+from streamkeep_broker.tier.downloads import HELD_S, Downloads, NotReadyError, Wake, Wanted
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import OffsetNotAvailableError
+from streamkeep_common.limits import MIB
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.tier.manifests import Loaded, covered_by, entry_number, load_manifest
 from streamkeep_common.tier.names import partition_folder
@@ -29,6 +35,22 @@ T = TypeVar("T")
 BLOCKS_AHEAD = 2
 LOOKUP_TIMEOUT_S = 5.0
 """How long a lookup waits for one download. It holds up a Kafka client's whole connection."""
+FAST_BYTES, PAUSE_S = 16 * MIB, 1.0
+"""A reader is fast once it has read this much, which is more than it buffers, without such a pause."""
+MAX_BOOKMARKS = 32
+
+
+@dataclass(slots=True)
+class _Bookmark:
+    """What is known about the reader that will ask for a certain offset."""
+
+    place: Place | None = None
+    part: Wanted | None = None
+    """The part of a block that has the offset, if one was requested."""
+    previous: Wanted | None = None
+    """The download that ends here. A Kafka response may have had no room for all that was read from it."""
+    streak_bytes: int = 0
+    streak_until_s: float = 0.0
 
 
 class RemoteLog:
@@ -47,6 +69,8 @@ class RemoteLog:
         self._stored = Loaded(TierManifest())
         self._covered = TierManifest()
         self._covered_for: TierRecord | None = None
+        self._bookmarks: dict[tuple[str, int], _Bookmark] = {}
+        """By the name of an object and an offset in it, oldest first."""
 
     @property
     def folder(self) -> str:
@@ -97,18 +121,82 @@ class RemoteLog:
         entry = manifest.objects[number]
         index: TierIndex = self._downloads.take(self._index(entry), wake)
         described = index.blocks[block_number(index, offset)]
-        wanted = self._block(entry, described)
+        mark = self._bookmark(entry, offset)
+        if mark.previous is not None:
+            self._downloads.finished_with(mark.previous.key)
+            mark.previous = None
         try:
-            block: Block = self._downloads.take(wanted, wake)
+            wanted, block = self._take(entry, described, offset, max_bytes, wake)
+        except DamagedObjectError:
+            self._downloads.finished_with(self.key(entry.name))
+            raise
         finally:
             for ahead in islice(self._blocks_from(manifest, described.end_offset), BLOCKS_AHEAD):
-                self._downloads.read_ahead(ahead)
+                self._downloads.read_ahead(ahead, is_due_soon=self._streak_bytes(mark) >= FAST_BYTES)
         piece = block.slice(offset, max_bytes=max_bytes, end_offset=min(end_offset, entry.end_offset))
         if not piece.data and end_offset > entry.end_offset:
             raise DamagedObjectError.of(self.key(entry.name), f"its batch at offset {offset} has been cut")
-        if piece.next_offset >= min(described.end_offset, entry.end_offset):
-            self._downloads.finished_with(wanted.key)
+        if piece.next_offset >= entry.end_offset:
+            self._downloads.finished_with(self.key(entry.name))
+        if piece.data:
+            following = self._bookmark_after(manifest, number, piece.next_offset, wanted, block)
+            following.streak_bytes = self._streak_bytes(mark) + len(piece.data)
+            following.streak_until_s = self._downloads.clock.monotonic() + PAUSE_S
         return piece, aborted_between(index, offset, piece.next_offset)
+
+    def _take(
+        self, entry: TierEntry, described: TierBlock, offset: int, max_bytes: int, wake: Wake
+    ) -> tuple[Wanted, Block]:
+        """Return the block that has `offset`, or a part of it that does."""
+        downloads, whole = self._downloads, self._block(entry, described)
+        while whole.key not in downloads:
+            known = (at for (name, at), it in self._bookmarks.items() if name == entry.name and it.place)
+            start = max((at for at in known if described.base_offset <= at <= offset), default=offset)
+            mark, is_first = self._bookmark(entry, start), offset == described.base_offset
+            if mark.part is None or mark.part.key not in downloads:
+                is_fast = self._streak_bytes(mark) >= FAST_BYTES
+                if is_first and (is_fast or downloads.has_spare(whole.size_bytes)):
+                    break
+                mark.place = mark.place or (Place(described.position) if is_first else None)
+                if mark.place is None:
+                    break
+                span = mark.place.part(described, min(max_bytes, downloads.share_bytes))
+                mark.part = self._part(entry, described, span, start)
+            block: Block = downloads.take(mark.part, wake)
+            if offset < block.end_offset:
+                return mark.part, block
+            downloads.finished_with(mark.part.key)
+            if block.end_offset > start or start < offset:  # The bookmark was another reader's.
+                break
+            mark.place, mark.part = block.place_of(offset), None  # The header has given the frame's size.
+        return whole, downloads.take(whole, wake)
+
+    def _bookmark_after(
+        self, manifest: TierManifest, number: int, offset: int, wanted: Wanted, block: Block
+    ) -> _Bookmark:
+        """Prepare for the next read of one who has read `block`, of the object `number`, up to `offset`."""
+        entry = manifest.objects[number]
+        if offset < entry.end_offset:
+            mark = self._bookmark(entry, offset)
+            mark.place = block.place_of(offset)
+        else:
+            mark = self._bookmark(manifest.objects[min(number + 1, len(manifest.objects) - 1)], offset)
+        if offset < min(block.end_offset, entry.end_offset):
+            mark.part = wanted
+        else:
+            mark.previous = wanted
+            self._downloads.finished_with(wanted.key, kept_s=HELD_S)
+        return mark
+
+    def _bookmark(self, entry: TierEntry, offset: int) -> _Bookmark:
+        key = entry.name, offset
+        self._bookmarks[key] = mark = self._bookmarks.pop(key, None) or _Bookmark()
+        if len(self._bookmarks) > MAX_BOOKMARKS:
+            del self._bookmarks[next(iter(self._bookmarks))]
+        return mark
+
+    def _streak_bytes(self, mark: _Bookmark) -> int:
+        return mark.streak_bytes if self._downloads.clock.monotonic() < mark.streak_until_s else 0
 
     def _blocks_from(self, manifest: TierManifest, offset: int) -> Iterator[Wanted]:
         """Yield the blocks from `offset` up to the local log, as far as their indexes have arrived."""
@@ -117,12 +205,12 @@ class RemoteLog:
             if entry.base_offset >= self._log.log_start_offset:
                 return
             if number + 1 < len(manifest.objects) and entry.end_offset < self._log.log_start_offset:
-                self._downloads.read_ahead(self._index(manifest.objects[number + 1]))
-            if (index := self._downloads.read_ahead(self._index(entry))) is None:
+                self._downloads.read_ahead(self._index(manifest.objects[number + 1]), is_due_soon=True)
+            if (index := self._downloads.read_ahead(self._index(entry), is_due_soon=True)) is None:
                 return
             yield from (self._block(entry, each) for each in index.blocks[block_number(index, offset) :])
 
-    def _index(self, entry: TierEntry) -> Wanted:
+    def _index(self, entry: TierEntry, *, is_held: bool = True) -> Wanted:
         key = self.key(entry.name)
 
         async def load() -> TierIndex:
@@ -130,16 +218,25 @@ class RemoteLog:
                 entry, await self._store.get(key, (entry.frames_bytes, entry.size_bytes)), key
             )
 
-        return Wanted(key, entry.size_bytes - entry.frames_bytes, load)
+        return Wanted(key, entry.size_bytes - entry.frames_bytes, load, is_held)
 
-    def _block(self, entry: TierEntry, block: TierBlock) -> Wanted:
+    def _block(self, entry: TierEntry, block: TierBlock, *, is_held: bool = True) -> Wanted:
         key = self.key(entry.name)
 
         async def load() -> Block:
             data = await self._store.get(key, (block.position, block.position + block.size_bytes))
-            return await self._log.run(partial(Block, block, data, key))
+            return await self._log.run(partial(Block.whole, block, data, key))
 
-        return Wanted((key, block.position), block.size_bytes, load)
+        return Wanted((key, block.position), block.size_bytes, load, is_held)
+
+    def _part(self, entry: TierEntry, block: TierBlock, span: range, offset: int) -> Wanted:
+        key = self.key(entry.name)
+
+        async def load() -> Block:
+            data = await self._store.get(key, (span.start, span.stop))
+            return await self._log.run(partial(Block.part, block, data, key, span, offset))
+
+        return Wanted((key, span), len(span), load, is_held=True)
 
     # --- lookups, which raise OffsetNotAvailableError while the bucket is away ---
 
@@ -188,11 +285,15 @@ class RemoteLog:
         return best
 
     async def _wait_index(self, entry: TierEntry) -> TierIndex:
-        index: TierIndex = await self.wait_for(partial(self._downloads.take, self._index(entry)))
+        index: TierIndex = await self.wait_for(
+            partial(self._downloads.take, self._index(entry, is_held=False))
+        )
         return index
 
     async def _wait_block(self, entry: TierEntry, described: TierBlock) -> Block:
-        block: Block = await self.wait_for(partial(self._downloads.take, self._block(entry, described)))
+        block: Block = await self.wait_for(
+            partial(self._downloads.take, self._block(entry, described, is_held=False))
+        )
         return block
 
 
