@@ -34,14 +34,18 @@ class LogDirsService:
             reason=directory.reason,
             total_bytes=directory.space.total,
             free_bytes=directory.free_bytes,
-            replicas=[_replica(log) for log in self._logs if self._logs.directory_of(log) is directory],
+            replicas=[
+                _replica(log, self._logs.cleaner.backlog_bytes(log))
+                for log in self._logs
+                if self._logs.directory_of(log) is directory
+            ],
             orphaned_logs=sorted(name for each in opened for name in each.orphaned),
             file_system=f"{self._logs.boot_id}/{opened[0].volume.file_system_id}" if is_known else "",
             min_free_bytes=directory.min_free_bytes,
         )
 
 
-def _replica(log: PartitionLog) -> LogDirReplica:
+def _replica(log: PartitionLog, backlog_bytes: int) -> LogDirReplica:
     return LogDirReplica(
         topic=log.topic,
         topic_id=log.topic_id,
@@ -53,6 +57,7 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,
         compacted_end=log.compacted.compacted_end,
+        compaction_backlog_bytes=backlog_bytes,
         last_stable_offset=log.last_stable_offset,
         markers_end=log.transactions.markers_end,
         damage=str(log.defects[0]) if log.defects else "",

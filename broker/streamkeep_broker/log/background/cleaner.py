@@ -25,6 +25,7 @@ from streamkeep_broker.log.background.due import (
 )
 from streamkeep_broker.log.background.heavy_work import HeavyWork, WorkEndedError
 from streamkeep_broker.log.background.tasks import CLEAN, DAMAGED, LOCK
+from streamkeep_broker.log.compaction.backlog import BEHIND_CHECKS, BEHIND_RATIO, Backlog
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment, CleaningTask
 from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.directories.directory import LogDirectory
@@ -111,6 +112,7 @@ class Cleaner:
         self._time = retention_clock
         self._settings = settings
         self._task: asyncio.Task[None] | None = None
+        self._backlogs: dict[PartitionLog, Backlog] = {}
         self.on_pass: Callable[[Passed], None] = _ignore_pass
         self.current: PartitionLog | None = None
         """The log that is being compacted."""
@@ -123,6 +125,20 @@ class Cleaner:
         await cancel_and_wait(self._task)
         self._task = None
 
+    def backlog_bytes(self, log: PartitionLog) -> int:
+        """Return the log's uncompacted bytes if compaction has fallen behind in it, and otherwise 0."""
+        if (backlog := self._backlogs.get(log)) is None:
+            return 0
+        cleaned_end = log.compacted.cleaned_end
+        delay_ms = backlog.delay_s(cleaned_end, self._clock.monotonic()) * 1000
+        share = share_of(log.segments, cleaned_end)
+        is_late = delay_ms >= BEHIND_CHECKS * self._settings.compaction_check_ms
+        return share.dirty_bytes if is_late and share.ratio >= BEHIND_RATIO else 0
+
+    def total_backlog_bytes(self) -> int:
+        """Return the uncompacted bytes of all logs in which compaction has fallen behind."""
+        return sum(map(self.backlog_bytes, self._logs))
+
     async def _run(self) -> None:
         while True:
             await self._clock.sleep(self._settings.compaction_check_ms / 1000)
@@ -134,6 +150,10 @@ class Cleaner:
     async def clean_due(self) -> None:
         """Compact each log that needs it, starting with the highest ratio of uncompacted bytes."""
         due = [each for log in list(self._logs) if (each := await self.check_due(log))]
+        self._backlogs = {each.log: self._backlogs.get(each.log) or Backlog() for each in due}
+        for log, segments, _ in due:
+            first = max(log.compacted.cleaned_end, log.log_start_offset)
+            self._backlogs[log].note(range(first, segments[-1].next_offset), self._clock.monotonic())
         for each in sorted(due, key=lambda each: -each.share.ratio):
             log = each.log
             if log.cleaning.lock.locked() or not log.still_has(each.segments):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 from dataclasses import replace
 
@@ -22,7 +23,7 @@ async def test_keys_that_do_not_fit_memory_are_done_in_several_passes(sim: Simul
     manager = await Host(sim).start(compaction_check_ms=NEVER, compaction_map_bytes=1 << 20)
     table = make_table(manager, segment_bytes=1 << 20)
     for _ in range(3):
-        for first in range(0, 12_000, 2_000):
+        for first in range(0, 72_000, 2_000):
             await table.write([(b"%d" % key, b"x") for key in range(first, first + 2_000)])
     ends = [0]
     await table.seal()
@@ -32,7 +33,7 @@ async def test_keys_that_do_not_fit_memory_are_done_in_several_passes(sim: Simul
         ends.append(table.log.compacted.cleaned_end)
         await table.check()
     assert len(ends) > 5
-    assert sum(batch.record_count for batch in await read_batches(table.log)) == 12_000
+    assert sum(batch.record_count for batch in await read_batches(table.log)) == 72_000
     await manager.stop()
 
 
@@ -230,3 +231,19 @@ def test_keys_of_any_length_are_told_apart(key: bytes) -> None:
     latest.add_batch([key, key + b"y", None, key], [1, 2, 3, 4])
     assert latest.survivors([key, key + b"y", None, key], [1, 2, 3, 4]) == [1, 3]
     assert len(latest) == 2
+
+
+@simulated
+async def test_a_log_that_stays_due_is_reported_as_behind_until_it_is_compacted(sim: Simulation) -> None:
+    manager = await Host(sim).start(compaction_check_ms=1_000)
+    table = make_table(manager, segment_bytes=1 << 20)
+    async with table.log.cleaning.lock:
+        await table.write([(b"key", b"x")] * 100)
+        await table.seal()
+        await asyncio.sleep(50)
+        assert manager.cleaner.total_backlog_bytes() == 0
+        await asyncio.sleep(15)
+        assert manager.cleaner.total_backlog_bytes() == table.log.size_bytes
+    await asyncio.sleep(2)
+    assert manager.cleaner.total_backlog_bytes() == 0
+    await manager.stop()
