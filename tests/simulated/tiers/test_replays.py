@@ -56,7 +56,7 @@ def replay(*, cached_blocks, pause_s, window_bytes, damage=lambda data: data):
 
 @pytest.mark.parametrize(
     ("cached_blocks", "pause_s", "window_bytes"),
-    [(64, 0.6, 4_000), (4, 0.3, 500), (12, 0.3, 12_000), (2, 0, 4_000)],
+    [(64, 0.7, 4_000), (4, 0.1, 500), (12, 0.1, 12_000), (2, 0, 4_000)],
 )
 def test_a_replay_downloads_at_most_half_as_much_again(cached_blocks, pause_s, window_bytes):
     assert 1 <= replay(cached_blocks=cached_blocks, pause_s=pause_s, window_bytes=window_bytes) <= 1.5
@@ -67,5 +67,5 @@ def test_damage_in_part_of_a_block_is_named(position):
     def damage(data):
         return data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
 
-    with pytest.raises(CorruptLogError, match=r"\.log is damaged"):
+    with pytest.raises(CorruptLogError, match=r"\.log in the bucket is damaged"):
         replay(cached_blocks=1, pause_s=0, window_bytes=4_000, damage=damage)

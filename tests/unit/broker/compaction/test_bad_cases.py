@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import errno
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
+from streamkeep_broker.log.compaction import latest_offsets
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_common.records import Codec, decode_batch
 from tests.sim.clock import EPOCH_MS
@@ -19,11 +21,12 @@ from tests.unit.broker.simulated import simulated
 
 
 @simulated
+@patch.object(latest_offsets, "PACKED_ENTRY_BYTES", 200)  # so that few keys fill the smallest map
 async def test_keys_that_do_not_fit_memory_are_done_in_several_passes(sim: Simulation) -> None:
     manager = await Host(sim).start(compaction_check_ms=NEVER, compaction_map_bytes=1 << 20)
     table = make_table(manager, segment_bytes=1 << 20)
     for _ in range(3):
-        for first in range(0, 72_000, 2_000):
+        for first in range(0, 12_000, 2_000):
             await table.write([(b"%d" % key, b"x") for key in range(first, first + 2_000)])
     ends = [0]
     await table.seal()
@@ -33,7 +36,7 @@ async def test_keys_that_do_not_fit_memory_are_done_in_several_passes(sim: Simul
         ends.append(table.log.compacted.cleaned_end)
         await table.check()
     assert len(ends) > 5
-    assert sum(batch.record_count for batch in await read_batches(table.log)) == 72_000
+    assert sum(batch.record_count for batch in await read_batches(table.log)) == 12_000
     await manager.stop()
 
 
