@@ -28,6 +28,8 @@ class Process(ABC, Generic[K, V, W]):
     now_ms: int
     wake_ms: int | None = None
     _wakes_by_wall_clock: bool = False
+    _wake_event_ms: int = 0
+    """The event time at which the timer is due, if event time keeps pace with the clock."""
     _wall_clock_ms: Callable[[], int]
 
     @abstractmethod
@@ -57,4 +59,5 @@ class Process(ABC, Generic[K, V, W]):
         else:
             now_ms = self.now_ms if clock == "event" else self._wall_clock_ms()
             self.wake_ms = now_ms + duration_ms(after, "after", minimum=1)
+            self._wake_event_ms = self.now_ms + self.wake_ms - now_ms
         self._wakes_by_wall_clock = clock == "wall" and after is not None

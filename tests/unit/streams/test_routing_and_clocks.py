@@ -84,11 +84,11 @@ def test_a_wall_clock_timer_is_replaced_like_any_other(command):
 @pytest.mark.parametrize("next_key", ["k", "other"])
 def test_a_wall_clock_timer_fires_once_before_its_key_expires(errors, next_key):
     app = App("a", errors=errors)
-    app.stream("in", key=str, value=str).process(Reminder, expire_after="1s").to("out")
+    app.stream("in", key=str, value=str).process(Reminder, expire_after="1m").to("out")
     with app.test(now=10_000) as test:
         test.send("in", "wall", key="k")
         test.restart()
-        test.send("in", "cancel", key=next_key, at=2_000)
+        test.send("in", "cancel", key=next_key, at=61_000)
         assert test.read("out") == [("k", 10_000)]
         test.advance_clock("1h")
         assert test.read("out") == [("k", 10_000)]

@@ -44,8 +44,11 @@ class Stored(Struct, Generic[S], omit_defaults=True):
     """The stored form of one `Process` instance: its fields, and the time of its timer."""
 
     state: S
-    wake: int | None
-    """The time of the timer, which is negated for the wall clock. A new field would stop earlier releases."""
+    wake: int | tuple[int, int] | None
+    """The time of the timer, which is negated for the wall clock. A new field would stop earlier releases.
+
+    A wall-clock timer that its key's expiry may cancel is a pair of that and `Process._wake_event_ms`.
+    """
     after_end: bool = False
     """Whether the instance's timer was set by a timer callback that ran at the end of the input.
 
@@ -54,6 +57,10 @@ class Stored(Struct, Generic[S], omit_defaults=True):
     """
     active: int | None = None
     """The event time of the key's latest record, or None if the step has no `expire_after`."""
+
+    @property
+    def timer(self) -> int | None:
+        return self.wake[0] if isinstance(self.wake, tuple) else self.wake
 
 
 class ProcessOperator(StatefulOperator):
@@ -75,6 +82,8 @@ class ProcessOperator(StatefulOperator):
         # A result can be a copy of the instance, and `deepcopy` would copy the object of a bound method.
         self._wall_clock_ms: Callable[[], int] = lambda: context.environment.wall_clock_ms()  # noqa: PLW0108
         self._expiry = Expiry(step.config.expire_after_ms)
+        self._wake_events: dict[bytes, int] = {}
+        """`Process._wake_event_ms` of the committed wall-clock timers, if keys expire."""
         self._after_end: set[bytes] = set()
         self._results: list[tuple[Any, Any, int, int]] = []
         self._failures: list[tuple[Columns, int, Exception]] = []
@@ -82,7 +91,9 @@ class ProcessOperator(StatefulOperator):
 
     def resume(self) -> None:
         for key, stored in self.store.committed_items():
-            self._schedule(key, stored.wake)
+            self._schedule(key, stored.timer)
+            if self.step.expires and (wake := stored.timer or 0) < 0:
+                self._wake_events[key] = self._estimated_event(-wake, stored.active)
             self._expiry.restore(key, stored.active)
             if stored.after_end:
                 self._after_end.add(key)
@@ -101,8 +112,8 @@ class ProcessOperator(StatefulOperator):
         for key in self._expiry.start_undated(time):
             self._instance(key)  # The next commit stores the key's new last-activity time.
         self._fire_all(self._timers.pop_due(time))
-        for _, key in self._expiry.pop_due(time):
-            self._expire(key, time, checked=self._skips_errors)
+        for deadline, key in self._expiry.pop_due(time):
+            self._expire(key, deadline, time, checked=self._skips_errors)
         self._emit()
 
     def on_wall_clock(self) -> None:
@@ -136,12 +147,28 @@ class ProcessOperator(StatefulOperator):
                 self._check_attributes(instance)
             is_initial = instance.wake_ms is None and identical(instance, self._initial)
             stored = Stored(
-                instance, _stored_wake(instance), key in self._after_end, self._expiry.active(key)
+                instance, self._commit_wake(key, instance), key in self._after_end, self._expiry.active(key)
             )
             self.store.put(key, None if is_initial else stored)
             if is_initial:
                 self._expiry.forget(key)
         self._instances.clear()
+
+    def _commit_wake(self, key: bytes, instance: Instance) -> int | tuple[int, int] | None:
+        """Return `Stored.wake`. It is a pair only if an estimate will not do, because earlier releases
+        cannot read one.
+        """
+        wake = _stored_wake(instance)
+        if wake is None or wake >= 0 or not self.step.expires:
+            self._wake_events.pop(key, None)
+            return wake
+        event = self._wake_events[key] = instance._wake_event_ms
+        latest = max(event, self._estimated_event(-wake, self._expiry.active(key)))
+        return wake if latest <= self._expiry.deadline(key) else (wake, event)
+
+    def _estimated_event(self, wake_ms: int, active: int | None) -> int:
+        """Count what is left of a wall-clock timer's delay from its key's latest record."""
+        return (self.frontier.time if active is None else active) + max(0, wake_ms - self._wall_clock_ms())
 
     def _check_attributes(self, instance: Instance) -> None:
         kind = type(instance)
@@ -160,11 +187,15 @@ class ProcessOperator(StatefulOperator):
     def _adopt(self, key: bytes, stored: Stored[Instance]) -> None:
         instance = self._instances[key] = stored.state
         instance.key, instance._wall_clock_ms = self.step.key.decode(key), self._wall_clock_ms
-        instance.wake_ms = stored.wake and abs(stored.wake)
-        instance._wakes_by_wall_clock = (stored.wake or 0) < 0
+        wake = stored.timer
+        instance.wake_ms, instance._wakes_by_wall_clock = wake and abs(wake), (wake or 0) < 0
+        if isinstance(stored.wake, tuple):
+            instance._wake_event_ms = stored.wake[1]
+        elif key in self._wake_events:
+            instance._wake_event_ms = self._wake_events[key]
 
     def _schedule(self, key: bytes, wake: int | None) -> None:
-        """Replace the key's timer. `wake` has the form of `Stored.wake`."""
+        """Replace the key's timer. `wake` has the form of `Stored.timer`."""
         if wake is not None and wake < 0:
             self._timers.set(key, None)
             self.wall_timers.set(key, -wake)
@@ -174,11 +205,13 @@ class ProcessOperator(StatefulOperator):
 
     def _save(self, key: bytes) -> bytes:
         instance = self._instance(key)
-        return self._codec.encode_state(Stored(instance, _stored_wake(instance)))
+        wake = _stored_wake(instance)
+        return self._codec.encode_state(Stored(instance, wake and (wake, instance._wake_event_ms)))
 
-    def _expire(self, key: bytes, watermark: int, *, checked: bool) -> None:
-        # In a backlog, event time outruns the clock, so the timer would have fired by now in a live run.
-        if (_stored_wake(self._instance(key)) or 0) < 0:
+    def _expire(self, key: bytes, deadline: int, watermark: int, *, checked: bool) -> None:
+        # In a backlog, event time outruns the clock, so fire a timer that a live run would have fired by now.
+        instance = self._instance(key)
+        if (_stored_wake(instance) or 0) < 0 and instance._wake_event_ms <= deadline:
             self._fire_wall_timer(key, watermark, checked=checked)
         self._adopt(key, Stored(self._class(), None))
         self._schedule(key, None)
@@ -231,7 +264,7 @@ class ProcessOperator(StatefulOperator):
         while (due := _stored_wake(self._instance(key))) is not None and 0 <= due <= min(watermark, deadline):
             self._fire(key, due, due, checked=checked)
         if deadline <= watermark:
-            self._expire(key, watermark, checked=checked)
+            self._expire(key, deadline, watermark, checked=checked)
 
     def _fire_all(self, timers: Iterable[tuple[int, bytes]]) -> None:
         for due, key in timers:
@@ -244,7 +277,9 @@ class ProcessOperator(StatefulOperator):
 
     def _fire_wall_timer(self, key: bytes, watermark: int, *, checked: bool) -> None:
         now_ms = self._wall_clock_ms() + self.context.environment.wall_shift_ms
+        event_ms = self._instance(key)._wake_event_ms
         self._fire(key, now_ms, watermark, checked=checked)
+        self._instances[key]._wake_event_ms += event_ms - now_ms  # The next timer counts from this one.
 
     def _fire(self, key: bytes, due: int, watermark: int, *, checked: bool) -> None:
         instance = self._instance(key)
