@@ -1,5 +1,7 @@
 """The headers of results: those that a step sets, and the column types that a new value must not inherit."""
 
+from dataclasses import dataclass
+
 import pytest
 
 from streamkeep.streams import App
@@ -86,3 +88,46 @@ def test_invalid_headers_fail_only_their_record():
         for value in ("bad", "good", "unknown"):
             test.send("in", value)
         assert (test.read("out"), test.read("dead")) == ([(None, "good")], [(None, "bad"), (None, "unknown")])
+
+
+PRICES = ("streamkeep.types", b"net=decimal(10,2),gross=decimal(10,2)")
+NET = ("streamkeep.types", b"net=decimal(10,2)")
+
+
+def headers_of_sale(app):
+    with app.test() as test:
+        test.send("in", b'{"net": "9.50", "gross": "11.00"}', key="k", headers=[TRACE, PRICES])
+        test.end()
+        return test.records("out")[0].headers
+
+
+@pytest.mark.parametrize("step", sorted(NEW_VALUES.keys() - {"records", "foreign key"}))
+def test_an_unchanged_field_keeps_a_type_that_json_does_not_show(step):
+    app = App("a")
+    NEW_VALUES[step](app, app.table("in", key=str, value=dict)).to("out")
+    assert headers_of_sale(app) == (TRACE, PRICES)
+
+
+@dataclass
+class Sale:
+    net: str
+    gross: str
+
+
+CHANGES = {
+    "replaced": lambda sales: sales.map(lambda it: it | {"gross": "11.005"}),
+    "in place": lambda sales: sales.map(lambda it: it.update(gross="free") or it),
+    "dropped": lambda sales: sales.map(lambda it: {"net": it["net"]}),
+    "dataclass": lambda sales: sales.map(lambda it: Sale(it["net"], "0")),
+    "through records": lambda sales: (
+        sales.records().filter(bool).map(lambda it: it.value | {"gross": it.key})
+    ),
+    "new header": lambda sales: sales.map(dict).with_headers(lambda _: [TRACE, NET]).map(dict),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_only_a_changed_field_loses_its_type(change):
+    app = App("a")
+    CHANGES[change](app.stream("in", key=str, value=dict)).to("out")
+    assert headers_of_sale(app) == (TRACE, NET)

@@ -9,9 +9,11 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.topic_partition import TopicPartition
 
 Headers = Sequence[tuple[str, bytes | None]]
+TypedFields = Sequence[tuple[str, ColumnType, Any]]
 
 
 class Origin(NamedTuple):
@@ -50,6 +52,8 @@ class Columns(Struct):
 
     They are kept only for a table whose event time otherwise comes from the record values.
     """
+    typed: Sequence[TypedFields] | None = None
+    """The name, published type and value of each record's fields, from before steps replaced its value."""
 
     def __len__(self) -> int:
         return len(self.times)
@@ -59,12 +63,6 @@ class Columns(Struct):
 
     def with_values(self, values: Sequence[Any]) -> Columns:
         return replace(self, values=values)
-
-    def without_header(self, name: str) -> Columns:
-        if self.headers is None:
-            return self
-        headers = [own and [each for each in own if each[0] != name] for own in self.headers]
-        return replace(self, headers=headers if any(headers) else None)
 
     def row(self, index: int) -> int:
         """Return the position in the originally fetched batch (`origin`) of the record at `index`."""
@@ -94,6 +92,7 @@ class Columns(Struct):
             self.origin,
             indexes if self.rows is None else pick(self.rows),
             self.timestamps,
+            None if self.typed is None else pick(self.typed),
         )
 
 

@@ -10,6 +10,7 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from streamkeep.streams.codecs import msgpack_codec, skipping_none
+from streamkeep.streams.engine.column_types import with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Headers, columns_of
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
@@ -293,6 +294,7 @@ class StreamJoin(StatefulOperator):
         if not any(batch.headers or ()):
             batch.headers = None
         batch, pairs = self.apply(self._decode, batch, batch.values)
+        batch = with_typed_fields(batch, [right if left is None else left for left, right in pairs])
         batch, values = self.call(lambda pair: self._join.merge(*pair), batch.with_values(pairs), pairs)
         self.emit(batch.with_values(values))
 

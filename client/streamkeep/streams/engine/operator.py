@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.producer.arguments import record_size
 from streamkeep.streams.codecs import Codec, skipping_none
+from streamkeep.streams.engine.column_types import with_kept_types, with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Origin, columns_of, map_column
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.key_checks import Placement, check_equal_keys_have_equal_bytes
@@ -69,9 +69,10 @@ class Operator:
     def emit(self, batch: Columns) -> None:
         if batch.times:
             if batch.headers is not None and self.step.replaces_values:
-                batch = batch.without_header(TYPES_HEADER)  # It describes the columns of the old value.
+                batch = with_kept_types(batch)
             for operator, side in self.outputs:
-                operator.receive(batch, side)
+                may_lose_types = batch.headers is not None and operator.step.replaces_values
+                operator.receive(with_typed_fields(batch, batch.values) if may_lose_types else batch, side)
 
     def emit_watermark(self, watermark: Watermark) -> None:
         watermark = Watermark(watermark.time - self.delay_ms, watermark.idle and not self.holds_results())

@@ -96,7 +96,7 @@ class WithHeaders(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, returned = self.call(self.step.config, batch, _records(batch))
         batch, headers = self.apply(header_pairs, batch, returned)
-        self.emit(replace(batch, headers=headers))
+        self.emit(replace(batch, headers=headers, typed=None))
 
 
 class RowsWithHeaders(Operator):
@@ -105,7 +105,7 @@ class RowsWithHeaders(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         headers = self.call_for_rows(self._headers, batch, _records(batch)).values
         values = [None if own is None else value for value, own in zip(batch.values, headers, strict=True)]
-        self.emit(replace(batch, values=values, headers=[own or () for own in headers]))
+        self.emit(replace(batch, values=values, headers=[own or () for own in headers], typed=None))
 
     def _headers(self, record: Record[Any, Any]) -> Headers:
         if isinstance(returned := self.step.config(record), NEEDS_AWAIT):

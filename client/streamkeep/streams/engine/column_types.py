@@ -1,0 +1,68 @@
+"""Keeps the published column types of the fields that steps have not changed. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any
+
+from msgspec.structs import replace
+
+from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
+from streamkeep.streams.engine.columns import Columns, Headers, TypedFields
+from streamkeep.streams.exact import identical
+
+_MISSING = object()
+_SHOWN_BY_JSON = {("integer", int), ("boolean", bool)}
+"""Readers infer these types from the values, so they need no header."""
+
+
+def with_typed_fields(batch: Columns, values: Sequence[Any]) -> Columns:
+    """Note the fields of `values` that have published types, before a user's function can change them."""
+    if batch.headers is None or batch.typed is not None:
+        return batch
+    return replace(batch, typed=list(map(_typed_fields, batch.headers, values)))
+
+
+def with_kept_types(batch: Columns) -> Columns:
+    """Make the records publish the types of only those fields that are as they were noted."""
+    if batch.headers is None:
+        return batch
+    typed = batch.typed or [()] * len(batch)
+    return replace(batch, headers=list(map(_headers, batch.headers, typed, batch.values)))
+
+
+def _typed_fields(headers: Headers, value: Any) -> TypedFields:
+    if (published := published_types(headers)) is None:
+        return ()
+    return [
+        (name, column_type, field)
+        for name, column_type in published.members.items()
+        if (field := _field(value, name)) is not _MISSING
+        and (column_type.kind, type(field)) not in _SHOWN_BY_JSON
+    ]
+
+
+def _headers(headers: Headers, typed: TypedFields, value: Any) -> Headers:
+    others = [each for each in headers if each[0] != TYPES_HEADER]
+    kept = [(name, column_type) for name, column_type, was in typed if _is_same(was, _field(value, name))]
+    return [*others, _header(*kept)] if kept else others
+
+
+def _field(value: Any, name: str) -> Any:
+    if isinstance(value, (dict, Mapping)):
+        return value.get(name, _MISSING)
+    has_field = name in getattr(value, "__dict__", ()) or name in getattr(value, "__slots__", ())
+    return getattr(value, name, _MISSING) if has_field else _MISSING
+
+
+def _is_same(was: Any, now: Any) -> bool:
+    try:
+        return was is now or identical(was, now)
+    except (TypeError, ValueError):  # Arrays do not compare to one truth value.
+        return False
+
+
+@lru_cache(maxsize=64)
+def _header(*types: tuple[str, ColumnType]) -> tuple[str, bytes]:
+    return types_header(dict(types))
