@@ -10,7 +10,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import FrameType
 from typing import Any
 
@@ -18,6 +18,7 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.platforms import at_fork
 
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
+_STOPS = (signal.SIGINT, signal.SIGTERM)
 _COUNTED = [each for each in signal.Signals if each.name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")]
 """The signals with which a terminal or a supervisor ends a program."""
 
@@ -33,9 +34,7 @@ def handling_stop_signals(on_signal: Callable[[], None]) -> AbstractContextManag
     It does nothing outside the main thread, and leaves the program's own handlers in place.
     """
     is_main = threading.current_thread() is threading.main_thread()
-    numbers = [
-        each for each in (signal.SIGINT, signal.SIGTERM) if is_main and signal.getsignal(each) in _DEFAULTS
-    ]
+    numbers = [each for each in _STOPS if is_main and signal.getsignal(each) in _DEFAULTS]
     return handling_signals(numbers, lambda _number: on_signal())
 
 
@@ -76,16 +75,28 @@ class StopCause:
 
     def __init__(self) -> None:
         self._is_suspected = False
+        # A run in another thread cannot count signals, so that starts here.
+        self._counting = ExitStack()
+        own = [each for each in _STOPS if _is_own(each, _uncounted(signal.getsignal(each)))]
+        self._counting.enter_context(_counting_signals(own))
+        self._calls = _current_calls()
 
     def note_stop(self) -> None:
         """Call this in the thread that stops the run.
 
-        Signals cannot be counted before the run, or if it is in another thread than the main one. A stop by
-        the main thread then counts as a signal if it may be the reaction to one.
+        The calls of a handler that was installed after this object was made are not counted before the run,
+        or if that is in another thread than the main one. A stop by the main thread then counts as a signal.
         """
         if threading.current_thread() is threading.main_thread():
             is_interrupted = isinstance(sys.exception(), KeyboardInterrupt)
-            self._is_suspected |= is_interrupted or any(map(_is_unwatched, (signal.SIGINT, signal.SIGTERM)))
+            self._is_suspected |= is_interrupted or any(map(self._may_have_come, _STOPS))
+            self._counting.close()
+
+    def _may_have_come(self, number: int) -> bool:
+        handler = signal.getsignal(number)
+        if isinstance(handler, _Counter):
+            return handler.calls > self._calls.get(handler, 0)
+        return _is_own(number, handler) and all(each.handler is not handler for each in self._calls)
 
     @contextmanager
     def watching(self, *, is_bounded: bool) -> Iterator[Callable[[], bool]]:
@@ -103,30 +114,39 @@ class StopCause:
             return self._is_suspected or was_counted()
 
         try:
-            with _counting_stop_signals() if is_bounded else nullcontext(bool) as was_counted:
+            if not is_blind:
+                self._counting.close()
+            with _counting_signals(_COUNTED if is_bounded else ()) as was_counted:
                 yield lambda: is_bounded and was_signalled()
         finally:
-            self._is_suspected = False
+            self._is_suspected, self._calls = False, _current_calls()
 
 
-def _is_unwatched(number: int) -> bool:
-    """Return whether the program has its own handler of this signal, and nothing counts its calls."""
-    handler = signal.getsignal(number)
-    if not callable(handler) or handler in _DEFAULTS or number in _replaced or isinstance(handler, _Counter):
+def _current_calls() -> dict[_Counter, int]:
+    return {each: each.calls for each in map(signal.getsignal, _STOPS) if isinstance(each, _Counter)}
+
+
+def _uncounted(handler: object) -> object:
+    return handler.handler if isinstance(handler, _Counter) else handler
+
+
+def _is_own(number: int, handler: object) -> bool:
+    """Return whether this handler of a signal is the program's own."""
+    if not callable(handler) or handler in _DEFAULTS or number in _replaced:
         return False
     # `asyncio.run` installs a handler of Ctrl-C in every program, and raises KeyboardInterrupt itself.
     return not isinstance(getattr(getattr(handler, "func", None), "__self__", None), asyncio.Runner)
 
 
 @contextmanager
-def _counting_stop_signals() -> Iterator[Callable[[], bool]]:
-    """Yield a function that says whether a signal of `_COUNTED` has been handled since the block began.
+def _counting_signals(numbers: Iterable[int]) -> Iterator[Callable[[], bool]]:
+    """Yield a function that says whether one of the signals has been handled since the block began.
 
     The handlers may be the program's own, and keep their effect. Only the main thread can watch signals.
     """
     counters: dict[int, _Counter] = {}
     if threading.current_thread() is threading.main_thread():
-        for number in _COUNTED:
+        for number in numbers:
             if callable(handler := signal.getsignal(number)) and handler not in _DEFAULTS:
                 counters[number] = handler if isinstance(handler, _Counter) else _Counter(handler)
                 counters[number].watchers += 1  # The blocks of concurrent tasks can end in any order.
@@ -138,7 +158,9 @@ def _counting_stop_signals() -> Iterator[Callable[[], bool]]:
         for each, counter in counters.items():
             counter.watchers -= 1
             current: object = signal.getsignal(each)
-            if not counter.watchers and current is counter:
+            # The garbage collector can end the block in any thread.
+            is_main = threading.current_thread() is threading.main_thread()
+            if is_main and not counter.watchers and current is counter:
                 signal.signal(each, counter.handler)
 
 
