@@ -41,6 +41,7 @@ DOCUMENTED = {
     "refused_configs: default without a counterpart": ["INVALID_REQUEST"],
     "refused_configs: default of one broker": ["INVALID_REQUEST"],
     "refused_configs: delete the default min ISR": ["NONE"],
+    "refused_configs: message.timestamp.difference.max.ms=3600000": ["NONE"],
     "refused_configs: remote.log.copy.disable=true": ["INVALID_CONFIG"],
     "refused_configs: remote.log.delete.on.disable=true": ["INVALID_CONFIG"],
     "compacted_batches: merges batches": [True],

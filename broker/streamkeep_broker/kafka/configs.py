@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS, check_ignored
+from streamkeep_broker.kafka.timestamp_limits import DIFFERENCE, derived_limits, limit_changes
 from streamkeep_broker.kafka.wire.configs import (
     ConfigOperation,
     ConfigSource,
@@ -24,7 +25,13 @@ from streamkeep_common.image.defaults import BUILT_IN, lookup, resolve, taken_by
 from streamkeep_common.image.model import Defaults
 from streamkeep_common.image.throttles import REPLICA_LISTS
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.kafka_names import BROKER_CONFIGS, TOPIC_CONFIGS, ConfigType, TopicConfig
+from streamkeep_common.settings.kafka_names import (
+    BROKER_CONFIGS,
+    MAX_LONG,
+    TOPIC_CONFIGS,
+    ConfigType,
+    TopicConfig,
+)
 from streamkeep_proto.v1.settings_pb2 import FROM_CLUSTER, FROM_COORDINATOR, FROM_DEFAULT
 
 _BROKER_NAMES: Final = {row.setting: row.name for row in BROKER_CONFIGS.values()}
@@ -36,6 +43,10 @@ _SOURCES: Final = {
 
 _LAGS: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms")
 
+_EFFECTS: Final = {
+    **dict.fromkeys(REPLICA_LISTS.values(), "The replicas whose reassignment is throttled."),
+    DIFFERENCE: "The fallback for message.timestamp.before.max.ms and message.timestamp.after.max.ms.",
+}
 _FIXED_CONFIGS: Final = {"compression.type": "producer"}
 """The ignored configs that tools read even if they were never set, each with the value that is in effect."""
 
@@ -53,8 +64,22 @@ class SettingChanges:
     def ignored(self) -> list[str]:
         """The names of the configs that are set, but have no effect."""
         return [
-            name for name in self.configs if name in IGNORED_CONFIGS and name not in REPLICA_LISTS.values()
+            name
+            for name, text in self.configs.items()
+            if name in IGNORED_CONFIGS and (name not in _EFFECTS or text == str(MAX_LONG))
         ]
+
+    def add_timestamp_limits(self, topic: TopicImage | None) -> None:
+        """Add what these changes mean for the limits that have a fallback. `topic` is None if it is new."""
+        topic = topic or TopicImage(b"", "")
+        gone = {
+            *self.unset_configs,
+            *(name for name, row in TOPIC_CONFIGS.items() if row.setting in self.unset),
+        }
+        kept = {name: text for name, text in topic.kafka_configs.items() if name not in gone}
+        limits = limit_changes(topic, kept | self.configs, self.unset)
+        self.set |= {name: value for name, value in limits.items() if value is not None}
+        self.unset = [name for name in dict.fromkeys([*self.unset, *limits]) if name not in self.set]
 
 
 def setting_changes(
@@ -151,7 +176,9 @@ def describe_topic(
     unavailable.
     """
     defaults = taken_by(topic, image.defaults)
-    explicit = _explicit_configs(topic.overrides, topic.kafka_configs, TOPIC_CONFIGS)
+    derived = derived_limits(topic)  # Declarative tools would try to delete these.
+    own = {name: value for name, value in topic.overrides.items() if name not in derived}
+    explicit = _explicit_configs(own, topic.kafka_configs, TOPIC_CONFIGS)
     described = []
     for name, row in TOPIC_CONFIGS.items():
         synonyms = default_synonyms(row, defaults, image.kafka_configs)
@@ -160,7 +187,9 @@ def describe_topic(
                 each.value = str(min(int(each.value or 0), replication_factor))
         synonyms = _own(name, explicit) + synonyms
         documentation = TOPIC_SETTINGS[row.setting].doc
-        if row.is_size and (size := topic.settings.get(row.setting, synonyms[0].value)) != synonyms[0].value:
+        if (row.is_size or row.setting in derived) and (
+            size := topic.settings.get(row.setting, synonyms[0].value)
+        ) != synonyms[0].value:
             documentation += f" The value in effect is {size}."
         described.append(described_config(row.type, synonyms, documentation, name=name))
     for name, ignored in IGNORED_CONFIGS.items():
@@ -191,8 +220,7 @@ def _own(
 
 
 def _effect(name: str) -> str:
-    is_used = name in REPLICA_LISTS.values()
-    return "The replicas whose reassignment is throttled." if is_used else "Has no effect in Streamkeep."
+    return _EFFECTS.get(name, "Has no effect in Streamkeep.")
 
 
 def described_config(

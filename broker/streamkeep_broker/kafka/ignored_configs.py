@@ -1,8 +1,9 @@
 """Lists Kafka's topic configs that have no effect in Streamkeep, and validates them as Kafka does.
 
 They are stored and described, because provisioning tools set them and expect to read them back. Only the
-lists of throttled replicas are used. A config that guards something accepts only the value that asks for
-nothing. The limits on unflushed records are met by durability=fsync, and otherwise refused.
+lists of throttled replicas and the fallback in `timestamp_limits.py` are used. Another config that guards
+something accepts only the value that asks for nothing. The limits on unflushed records are met by
+durability=fsync, and otherwise refused.
 """
 
 from __future__ import annotations
@@ -68,11 +69,7 @@ IGNORED_CONFIGS: Final = {
     "message.format.version": _matching(
         ConfigType.STRING, r"[0-9]+(\.[0-9]+){1,3}(-IV[0-9]+)?", "a Kafka version such as 3.0-IV1"
     ),
-    "message.timestamp.difference.max.ms": _matching(
-        ConfigType.LONG,
-        str(MAX_LONG),
-        "no limit; set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead",
-    ),
+    "message.timestamp.difference.max.ms": _number(ConfigType.LONG, 0),
     "preallocate": _BOOLEAN,
     "remote.log.copy.disable": _matching(
         ConfigType.BOOLEAN,

@@ -286,6 +286,7 @@ class ConfigHandlers(Handlers):
         if resets_others:
             changes.unset = [each.name for each in TOPIC_SETTINGS if each.name not in changes.set]
             changes.unset_configs = list(IGNORED_CONFIGS)
+        changes.add_timestamp_limits(topic)
         return AlterTopicSettings(
             name=name,
             set=changes.set,

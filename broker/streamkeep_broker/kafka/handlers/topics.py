@@ -96,6 +96,7 @@ class TopicHandlers(Handlers):
             changes = setting_changes(configs, None, defaults=self.broker.image().defaults.cluster)
         except StreamkeepError as error:
             return Failure.of(error)
+        changes.add_timestamp_limits(None)
         log_ignored(topic.name, changes.ignored)
         return NewTopic(
             name=topic.name,

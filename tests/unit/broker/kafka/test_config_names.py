@@ -106,7 +106,7 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
         ("flush.ms", "-1"),
         ("segment.index.bytes", str(2**31)),
         ("preallocate", "yes"),
-        ("message.timestamp.difference.max.ms", "3600000"),
+        ("message.timestamp.difference.max.ms", "-1"),
         ("remote.log.copy.disable", "true"),
         ("remote.log.delete.on.disable", "true"),
         ("leader.replication.throttled.replicas", "1"),
