@@ -34,14 +34,14 @@ def json_view(options: Mapping[str, str]) -> Serializer[bytes]:
 
     `options` has a context's REGISTRY_OPTIONS. Without any, nothing is decoded. Raises CommandError.
     """
-    return _cached_view(**options) if options else BYTES
+    return _cached_view(plain_unions=False, **options) if options else BYTES
 
 
-def json_views(options: Mapping[str, str]) -> Serializers:
+def json_views(options: Mapping[str, str], *, plain_unions: bool = False) -> Serializers:
     """Return the consumer arguments that decode both keys and values to JSON, as `json_view` does."""
     if not options:
         return {"key_serializer": BYTES, "value_serializer": BYTES}
-    view = _cached_view(**options)
+    view = _cached_view(plain_unions=plain_unions, **options)
     return {"key_serializer": view.for_keys(), "value_serializer": view}
 
 
@@ -78,7 +78,7 @@ def json_writer(options: Mapping[str, str], timeout_ms: int = _SHORT_TIMEOUT_MS)
 
 
 @cache
-def _cached_view(**options: str) -> JsonView:
+def _cached_view(*, plain_unions: bool, **options: str) -> JsonView:
     """Return a serializer that decodes records to JSON through the given schema registry.
 
     It is cached for each set of options, so that the console fetches each schema only once.
@@ -86,7 +86,9 @@ def _cached_view(**options: str) -> JsonView:
     with _registry_errors():
         from streamkeep.serializers.registry import JsonView, RegistrySerializer
 
-        return JsonView(RegistrySerializer(**_arguments(options), timeout_ms=TIMEOUT_MS))
+        return JsonView(
+            RegistrySerializer(**_arguments(options), timeout_ms=TIMEOUT_MS, plain_unions=plain_unions)
+        )
 
 
 @cache

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, field, replace
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Self
 
 import duckdb
@@ -29,7 +29,7 @@ from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, wi
 from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
-from streamkeep.tables.topic_table import fields_of, quoted, report_unfinished, with_text
+from streamkeep.tables.topic_table import aliases_of, fields_of, quoted, report_unfinished, with_text
 from streamkeep_common.limits import GIB, MIB
 
 HELD_BYTES = 64 * MIB
@@ -103,6 +103,8 @@ class Session:
         """The table that each topic's views read at present, in which some columns may be text."""
         self._as_text: Collection[str] = ()
         """The columns that the current statement reads as text, because it fails with their types."""
+        self._aliases: set[str] = set()
+        """The fields' earlier names without which the statement fails. Only these are columns."""
         self._narrow_view: str | None = None
         self._cancel = threading.Event()
         self._database = _connect(options)
@@ -158,6 +160,7 @@ class Session:
                 )
             for statement, has_rows in zip(statements, queries, strict=True):
                 self._statement = without_ending(statement.query)
+                self._use_aliases(set())
                 result = self._start(has_rows=has_rows, as_json=as_json)
                 self._warn_of_text()
                 if result is not None:
@@ -283,13 +286,30 @@ class Session:
             except (duckdb.CatalogException, duckdb.BinderException) as error:
                 missing = self._missing_topic(str(error))
                 if missing is None or missing in self._opened:
-                    raise
-                if (relation := self._open(missing, sql)) is not None:
+                    if not self._use_aliases(self._aliases | self._aliases_in(str(error))):
+                        raise
+                elif (relation := self._open(missing, sql)) is not None:
                     return relation
             except duckdb.IOException as error:
                 if (file := _MISSING_FILE.search(str(error))) and file[1] in self._topics:
                     raise _needs_quotes(file[1]) from error
                 raise
+
+    def _aliases_in(self, message: str) -> set[str]:
+        """Return the earlier names of fields that DuckDB's error message misses as columns."""
+        problem = message.partition("\n")[0].lower()
+        aliases = chain.from_iterable(map(aliases_of, self._opened.values()))
+        return {each for each in aliases if quoted(each.lower()) in problem}
+
+    def _use_aliases(self, aliases: set[str]) -> bool:
+        """Give the topics' views these further columns. Return whether that is a change."""
+        if aliases == self._aliases:
+            return False
+        self._aliases = aliases
+        for topic, table in self._opened.items():
+            del self._in_views[topic]
+            self._create_views(topic, table)
+        return True
 
     def _bind(self, sql: str) -> duckdb.DuckDBPyRelation:
         self._bound = sql
@@ -402,7 +422,11 @@ class Session:
     def _create_view(self, schema: str, topic: str, table: TopicTable, *, latest: bool | None = None) -> None:
         source = f"{topic} ({schema})"
         table.register(self._database, source, latest=latest)
-        self._database.execute(f"create or replace view {schema}.{quoted(topic)} as from {quoted(source)}")
+        aliases = aliases_of(table).items()
+        more = "".join(f", {quoted(name)} as {quoted(old)}" for old, name in aliases if old in self._aliases)
+        self._database.execute(
+            f"create or replace view {schema}.{quoted(topic)} as from {quoted(source)} select *{more}"
+        )
 
     def _result(self, relation: duckdb.DuckDBPyRelation, *, as_json: bool) -> Result:
         """Return a relation's result. DuckDB formats the values, so that no digits are lost. Nested ones

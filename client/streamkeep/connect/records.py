@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from operator import length_hint
 from typing import Generic, NamedTuple, TypeVar
+
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 
 OffsetT = TypeVar("OffsetT")
 
@@ -37,6 +39,22 @@ class Record:
         return Record(
             self.topic, self.value, self.key, self.timestamp_ms, headers, self.partition, self.offset
         )
+
+
+@dataclass(slots=True)
+class DecodedRecord(Record):
+    """A record that was decoded through a schema registry, and whose fields have other forms too."""
+
+    key_changes: FieldChanges = NO_CHANGES
+    value_changes: FieldChanges = NO_CHANGES
+
+    @classmethod
+    def of(cls, record: Record, key_changes: FieldChanges, value_changes: FieldChanges) -> DecodedRecord:
+        contents = record.topic, record.value, record.key, record.timestamp_ms, record.headers
+        return cls(*contents, record.partition, record.offset, key_changes, value_changes)
+
+    def copy(self) -> DecodedRecord:
+        return replace(self, headers=list(self.headers))
 
 
 @dataclass(slots=True)

@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING
 from streamkeep.connect.connector import Secret
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused, Rejected
-from streamkeep.connect.records import JsonKey, Record
+from streamkeep.connect.records import DecodedRecord, JsonKey, Record
 from streamkeep.datatypes.declarations import ANY, TYPES_HEADER, ColumnType, types_header
+from streamkeep.datatypes.field_changes import NO_CHANGES
 
 if TYPE_CHECKING:
-    from streamkeep.serializers.registry.json_reader import JsonReader
+    from streamkeep.serializers.registry.json_reader import DecodedJson, JsonReader
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +41,8 @@ class RegistrySettings:
     transforms. Records without a schema id are read as JSON."""
     schema_registry_keys: bool = True
     """Also decode the keys that start with a schema id. Turn it off for binary keys, such as Java's longs."""
+    schema_registry_plain_unions: bool = False
+    """Never wrap a record of an Avro union in its type's name, even if another branch has the same fields."""
     schema_registry_user: str | None = None
     """Log in to the registry as this user."""
     schema_registry_password: Secret | None = None
@@ -104,16 +107,21 @@ class SchemaDecoder:
         return [self._reader, *(self._follower(topic, part, each) for each in versions[1:])]
 
     def _decoded(self, record: Record, reader_of: Callable[[str], JsonReader]) -> Record:
+        key_changes = value_changes = NO_CHANGES
         if self._decodes_keys and record.key and self._reader.schema_id(record.key):
-            record.key = JsonKey(self._decode(reader_of("key"), record.key, "key", _PLAIN_KEYS)[1])
+            _, key, key_changes = self._decode(reader_of("key"), record.key, "key", _PLAIN_KEYS)
+            record.key = JsonKey(key)
         if record.value and self._reader.schema_id(record.value):
-            column_type, record.value = self._decode(reader_of("value"), record.value, "value", "")
+            column_type, record.value, value_changes = self._decode(
+                reader_of("value"), record.value, "value", ""
+            )
             if column_type.members:
                 others = [each for each in record.headers if each[0] != TYPES_HEADER]
                 record.headers = [*others, self._header(column_type)]
-        return record
+        is_plain = key_changes == value_changes == NO_CHANGES
+        return record if is_plain else DecodedRecord.of(record, key_changes, value_changes)
 
-    def _decode(self, reader: JsonReader, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
+    def _decode(self, reader: JsonReader, data: bytes, part: str, hint: str) -> DecodedJson:
         try:
             return reader.to_json(data)
         except ValueError as error:
@@ -153,7 +161,12 @@ def schema_decoder(sink: object, context: Context) -> SchemaDecoder | None:
     try:
         from streamkeep.serializers.registry.json_reader import JsonReader
 
-        reader = JsonReader(sink.schema_registry, **access, timeout_ms=TIMEOUT_MS)
+        reader = JsonReader(
+            sink.schema_registry,
+            **access,
+            timeout_ms=TIMEOUT_MS,
+            plain_unions=sink.schema_registry_plain_unions,
+        )
     except (ModuleNotFoundError, ValueError) as error:
         raise Refused(f"setting 'schema_registry': {error}") from None
     return SchemaDecoder(reader, decodes_keys=sink.schema_registry_keys)

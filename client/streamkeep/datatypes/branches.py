@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from typing import Any, ClassVar
 from uuid import UUID
@@ -26,6 +28,13 @@ class Branch:
 
     def __repr__(self) -> str:
         return repr(without_branch(self))
+
+    def __conform__(self, protocol: Any) -> Any:
+        """`sqlite3` finds its adapters by exact type, and otherwise asks the value."""
+        sqlite3, plain = sys.modules.get("sqlite3"), without_branch(self)
+        return (
+            sqlite3.adapt(plain, protocol, plain) if sqlite3 and protocol is sqlite3.PrepareProtocol else None
+        )
 
 
 class _Record(dict[str, Any]):
@@ -62,6 +71,11 @@ def has_branches(value: Any) -> bool:
     return any(map(has_branches, parts))
 
 
+def without_branches(value: Any) -> Any:
+    """Return plain values, which no longer tell lookalikes apart."""
+    return _plain(value, lambda _name, fields: fields) if has_branches(value) else value
+
+
 def with_names(value: Any) -> Any:
     """Return plain values, in which a record that has a lookalike is `{"NAME": {...}}`."""
     return _plain(value, lambda name, fields: {name: fields}) if has_branches(value) else value
@@ -83,8 +97,24 @@ def _plain(value: Any, named: Callable[[str, dict[str, Any]], Any]) -> Any:
 
 @cache
 def _class_of(base: type, name: str, has_lookalike: bool) -> type:  # noqa: FBT001 - a key of the cache
+    _register_with_yaml()
     members = {"avro_branch": name, "has_lookalike": has_lookalike}
     return type(base.__name__, (Branch, _Record if base is dict else base), members)
+
+
+@cache
+def _register_with_yaml() -> None:
+    """Make PyYAML, if it is installed, write such values as plain ones. The program may import it later."""
+    with suppress(ImportError):
+        from yaml.representer import SafeRepresenter
+
+        kinds = [SafeRepresenter]
+        for kind in kinds:
+            kinds += kind.__subclasses__()
+            if kind is SafeRepresenter or "yaml_multi_representers" in vars(kind):
+                kind.add_multi_representer(
+                    Branch, lambda dumper, it: dumper.represent_data(without_branch(it))
+                )
 
 
 def _as(kind: Any, value: Any) -> Any:

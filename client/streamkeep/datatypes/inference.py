@@ -98,7 +98,7 @@ class Shape:
         self._items: Shape | None = None
         self._expected: ColumnType | None = None
         self._scale = self._whole_digits = 0
-        self._needs_nanoseconds = self._exceeds_nanoseconds = False
+        self._needs_nanoseconds = self._exceeds_nanoseconds = self._lacks_seconds = False
 
     @classmethod
     def of_all(cls, shapes: Iterable[Shape]) -> Shape:
@@ -197,6 +197,20 @@ class Shape:
                 column_type.children[-1] if column_type.children else TEXT, name
             )
 
+    def added_by(self, column_type: ColumnType) -> str:
+        """Return what an inferred type adds to some of the times in these values, or ""."""
+        kind = "" if self.is_known else column_type.kind.removesuffix("_ns")
+        if kind == "time" and self._lacks_seconds:  # 03:45 may be minutes and seconds.
+            return "seconds"
+        if kind == "timestamp" and self._kinds & {"local_timestamp", "date"}:
+            return "the time zone UTC"
+        if kind == "local_timestamp" and "date" in self._kinds:
+            return "a time of day"
+        if self._items and column_type.kind in ("list", "map"):
+            return self._items.added_by(column_type.children[-1])
+        parts = (self.members[name].added_by(each) for name, each in column_type.members.items())
+        return next(filter(None, parts), "")
+
     @property
     def is_text_in_json(self) -> bool:
         """Whether some values are neither numbers nor booleans, so that the basic type is text."""
@@ -230,6 +244,7 @@ class Shape:
         if text in NON_FINITE or text in ("infinity", "-infinity"):
             return "non-finite" if text in NON_FINITE else "infinite time"
         if kind := self._time_kind(text):
+            self._lacks_seconds |= kind == "time" and text.count(":") == 1
             return kind
         if (is_time := _OTHER_TIME.fullmatch(text)) or _OTHER_NUMBER.fullmatch(text):
             return "other time" if is_time else "other number"

@@ -20,7 +20,7 @@ from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type
 from streamkeep.datatypes.inference import Shape
 from streamkeep.datatypes.values import encode
 from streamkeep.tables.formats import Formats
-from streamkeep.tables.notices import Lookalike, Notice, lookalikes
+from streamkeep.tables.notices import Lookalike, Notice, completion_notice, lookalikes
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -37,7 +37,8 @@ class Field:
 
     The type is NULL if the sample had only nulls, and the column is then text. `as_text` is the same field
     as text, if it has a richer type although JSON has its values as strings, arrays or objects.
-    `is_stored_text` says that its type was inferred from JSON which `_value` has as text.
+    `is_stored_text` says that its type was inferred from JSON which `_value` has as text. `notice` is the
+    warning for every read of it.
     """
 
     name: str
@@ -46,6 +47,7 @@ class Field:
     lookalikes: tuple[Lookalike, ...] = ()
     as_text: Field | None = None
     is_stored_text: bool = False
+    notice: Notice | None = None
 
     @property
     def arrow_type(self) -> pa.DataType:
@@ -55,7 +57,8 @@ class Field:
 @dataclass(frozen=True, slots=True)
 class Columns:
     """The Arrow schema of a topic's table, the field from which each column is read, and the formats of the
-    records. Record metadata columns such as `_offset` have no field.
+    records. Record metadata columns such as `_offset` have no field. `aliases` has the column of each earlier
+    name of a field.
     """
 
     schema: pa.Schema
@@ -63,6 +66,7 @@ class Columns:
     key: Field
     value: Field
     formats: Formats
+    aliases: Mapping[str, str]
 
     def with_text(self, names: Collection[str]) -> Columns:
         """Return these columns with the named ones as text, in which each value is as JSON has it."""
@@ -89,6 +93,7 @@ class Sample:
         self._texts = Shape(is_basic=True)
         """The shape of the values' whole texts, which may be bare numbers or times."""
         self._has_schemas = False
+        self._aliases: dict[str, str] = {}
         self._untyped_keys: ColumnType | None = None
         """TEXT or BINARY, once the sample has a key without a schema."""
 
@@ -106,6 +111,7 @@ class Sample:
                 column_type, fields = self._formats.fields(value)
                 objects.append(fields)
                 schemas[id(column_type)] = column_type
+                self._aliases |= self._formats.aliases(value)
         for column_type in filter(None, schemas.values()):
             self._has_schemas = True
             if column_type.kind == "struct":
@@ -174,8 +180,12 @@ class Sample:
             by_name = {
                 name: replace(it, is_stored_text=it.origin == "inferred") for name, it in by_name.items()
             }
-        by_name |= {name: Field(name, each, "declared") for name, each in self._declared.items()}
-        fields = {column: by_name[name] for name, column in _column_names(list(by_name)).items()}
+        renamed = {old: new for old, new in self._aliases.items() if new in by_name and old not in by_name}
+        by_name |= {
+            name: Field(renamed.get(name, name), it, "declared") for name, it in self._declared.items()
+        }
+        names = _column_names(list(by_name))
+        fields = {column: by_name[name] for name, column in names.items()}
         if self._key_type:
             key = Field("_key", self._key_type, "declared")
         else:
@@ -188,14 +198,25 @@ class Sample:
             | dict(zip(RECORD_COLUMNS, record_types, strict=True))
         )
         metadata = _pandas_metadata({**fields, "_key": key})
-        return Columns(schema.with_metadata(metadata), fields, key, self._value_field(), self._formats)
+        taken = set(map(str.lower, schema.names))
+        aliases = {old: names[new] for old, new in renamed.items() if old.lower() not in taken}
+        return Columns(
+            schema.with_metadata(metadata), fields, key, self._value_field(), self._formats, aliases
+        )
 
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:
     origin: Origin = "known" if shape.is_known else "inferred"
     is_rich = column_type.kind not in ("text", "null", "json") and shape.is_text_in_json
     as_text = _field(name, shape, TEXT) if is_rich else None
-    return Field(name, column_type, origin, tuple(lookalikes(name, shape, column_type)), as_text)
+    return Field(
+        name,
+        column_type,
+        origin,
+        tuple(lookalikes(name, shape, column_type)),
+        as_text,
+        notice=completion_notice(name, shape, column_type),
+    )
 
 
 def _column_names(names: list[str]) -> dict[str, str]:

@@ -100,7 +100,8 @@ class Decoder:
         self._schema, self._on_error, self._is_whole = schema, on_error, is_whole
         self._formats, self._key = columns.formats, columns.key
         self._fields = {name: columns.fields[name] for name in schema.names if name in columns.fields}
-        self._names = [field.name for field in (columns.fields if is_whole else self._fields).values()]
+        parsed = columns.fields if is_whole else self._fields
+        self._names = list(dict.fromkeys(field.name for field in parsed.values()))
         self._attributes = {name: f"field{number}" for number, name in enumerate(self._names)}
         has_fast_path = not any(map(_UNSUPPORTED_IN_STRUCTS.search, self._names))
         self._row = msgspec.defstruct(
@@ -143,8 +144,8 @@ class Decoder:
         return pa.record_batch(arrays, schema=self._schema)
 
     def notices(self) -> list[Notice]:
-        """Return what the rows so far lack: values that were read as null, and fields without a column."""
-        notices = []
+        """Return the warnings about the rows so far, such as values read as null and fields left out."""
+        notices = [field.notice for field in self._fields.values() if field.notice]
         if self.records_nulled and self.first_error:
             notices.append(
                 Notice(

@@ -68,6 +68,11 @@ class Formats:
             raise ValueError(f"{excerpt(value)} is not a JSON object")
         return column_type, value
 
+    def aliases(self, data: bytes) -> dict[str, str]:
+        """Return the present name of each field of a valid value, by its earlier names."""
+        changes = getattr(self.resolved, "_field_changes", None)
+        return {it: name for name, own in changes(data).aliases.items() for it in own} if changes else {}
+
     def key(self, data: bytes) -> Typed:
         """Return a key's value, which is bytes if it has no type. Raises ValueError."""
         return (None, data) if self.keys is None else self._decode(self.keys, data)

@@ -70,6 +70,14 @@ def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lo
         yield Lookalike(name, notice, is_code=is_code)
 
 
+def completion_notice(field: str, shape: Shape, column_type: ColumnType) -> Notice | None:
+    """Return the warning for a field whose inferred type adds something to the times that records have."""
+    if not (added := shape.added_by(column_type)):
+        return None
+    problem = f"{excerpt(field)} is read as {column_type}, which adds {added} to values that have none"
+    return Notice(problem, {field: "text"})
+
+
 def missed_notice(topic: str, missed: Mapping[str, str]) -> Notice:
     """`missed` maps each field that has no column, or path within one, to the declaration that reads it."""
     more = " and more" if len(missed) > MAX_NAMED else ""

@@ -362,6 +362,11 @@ def fields_of(table: TopicTable) -> dict[str, Field]:
     return {**table._columns.fields, "_key": table._columns.key, "_value": table._columns.value}
 
 
+def aliases_of(table: TopicTable) -> Mapping[str, str]:
+    """Return the column for each name that one of the table's fields had in an earlier schema."""
+    return table._columns.aliases
+
+
 def with_text(table: TopicTable, names: Collection[str]) -> TopicTable:
     """Return a table of the same records with the named columns as text. The two share their statistics."""
     variant = copy(table)

@@ -4,11 +4,14 @@ import asyncio
 import copy
 import io
 import json
+import sqlite3
 from base64 import b64encode
+from contextlib import closing
 from datetime import UTC, date, datetime
 
 import fastavro
 import pytest
+import yaml
 from google.protobuf.any_pb2 import Any as AnyMessage
 
 from streamkeep.connect import Context, Record
@@ -90,22 +93,14 @@ def test_a_scalar_is_plain_unless_another_branch_would_take_it(registry, *, unio
 @pytest.mark.parametrize(
     ("old", "new", "value", "was"),
     [
-        (["null", "long"], ["null", "int", "long"], 5, "long"),
-        (["null", "long"], ["null", "int", "long"], 2**40, None),
-        (["null", "int"], ["null", "int", "long"], 5, None),
-        (["null", "float"], ["null", "float", "double"], 1.5, "float"),
-        (["null", ENUM], ["null", "string", ENUM], "A", "E"),
+        (["null", "long"], ["null", "int", "long"], 5, None),
         (["string", ENUM], ["string", "int"], ("E", "A"), "E"),
-        ("string", [ENUM, "string"], "A", "string"),
-        (["int", "long"], ["long", "int"], 5, "int"),
         (["int", "long"], ["int", "long"], 5, None),
-        ({"type": "array", "items": "long"}, {"type": "array", "items": ["double", "long"]}, [5], "long"),
     ],
 )
-def test_a_scalar_that_another_union_moves_gives_one_warning(
-    registry, caplog, monkeypatch, *, old, new, value, was
+def test_only_a_scalar_that_loses_its_remembered_branch_gives_a_warning(
+    registry, caplog, *, old, new, value, was
 ):
-    monkeypatch.setattr("streamkeep.serializers.registry.avro_unions._read_types", {})
     data = RegistrySerializer(registry.url, "s", record("R", n=old)).encode({"n": value})
     writer = RegistrySerializer(registry.url, "t", record("R", n=new))
     for _ in range(2):
@@ -130,6 +125,23 @@ def test_a_program_can_choose_any_kind_of_branch(registry, caplog, union, chosen
     assert serializer.encode({"n": [chosen]})[5:] == b"\2\2" + out.getvalue() + b"\0" and not caplog.records
     with pytest.raises(ValueError, match="expected"):
         serializer.encode({"n": [(chosen[0], 1.5)]})
+
+
+def test_pyyaml_and_sqlite3_take_values_that_remember_their_branches(registry, monkeypatch):
+    serializer = RegistrySerializer(registry.url, "s", record("R", event=EVENT, at=[DAY, TIME]))
+    plain = {"event": {"id": 1}, "at": datetime(2024, 3, 25, 8, tzinfo=UTC)}
+    value = serializer.decode(serializer.encode({"event": CANCELLED["event"], "at": ("long", plain["at"])}))
+    assert yaml.dump(value) == yaml.safe_dump(value) == yaml.dump(plain)
+    monkeypatch.setitem(sqlite3.adapters, (datetime, sqlite3.PrepareProtocol), str)
+    with closing(sqlite3.connect(":memory:")) as database:
+        assert database.execute("select ?", [value["at"]]).fetchone() == (str(plain["at"]),)
+
+
+def test_plain_unions_have_exact_types_and_no_wrapper(registry):
+    serializer = copy.copy(RegistrySerializer(registry.url, "s", ENVELOPE, plain_unions=True))
+    data = serializer.encode(CANCELLED)
+    assert list(map(type, serializer.decode(data).values())) == [dict, int]
+    assert JsonView(serializer).decode(data) == b'{"event":{"id":1},"n":5}'
 
 
 def test_only_records_that_could_be_confused_are_shown_with_their_names(registry):

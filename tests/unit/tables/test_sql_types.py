@@ -466,3 +466,39 @@ async def test_keys_that_only_look_like_schema_ids_cost_few_requests(registry, v
         lookup.join()
     assert list(map(key_view.decode, keys)) == keys and len(registry.requests) < 100
     assert view.decode(avro(registry, record(new="string"), {"new": "ab"})) == b'{"new":"ab"}'
+
+
+@pytest.mark.parametrize("options", [{}, {"types": "basic"}, {"columns": {"cents": "integer"}}])
+def test_a_renamed_field_is_also_found_under_its_earlier_name(registry, session_of, options):
+    def sale(**field):
+        return {"type": "record", "name": "Renamed", "fields": [{"type": "long", **field}]}
+
+    versions = {"cents": sale(name="cents"), "amount": sale(name="amount", aliases=["cents"])}
+    values = [
+        RegistrySerializer(registry.url, "renamed", it).encode({name: 5}) for name, it in versions.items()
+    ]
+    _, query = session_of(values, **options)
+    everything = query("from TOPIC")
+    assert query("select sum(cents), sum(amount) from TOPIC") == query("select 10, 10")
+    assert query("select t.CENTS from log.TOPIC t where _offset = 1") == query("select 5")
+    assert query("from TOPIC") == everything
+
+
+@pytest.mark.parametrize(
+    ("values", "added"),
+    [
+        (["03:45"], "seconds"),
+        ([{"laps": ["03:45"]}], "seconds"),
+        (["2024-03-01T10:00:00", "2024-03-01T10:00:00+02:00"], "the time zone UTC"),
+        (["2024-03-01", "2024-03-01T10:00:00"], "a time of day"),
+        (["03:45:10"], None),
+    ],
+)
+def test_a_query_warns_of_what_an_inferred_type_adds_to_a_time(session_of, values, added):
+    session, query = session_of([json.dumps({"n": 1, "t": each}).encode() for each in values])
+    query("select n from TOPIC")
+    assert session.warnings() == []
+    query("select t from TOPIC")
+    assert [f"adds {added}" in each and "t=text" in each for each in session.warnings()] == [True] * bool(
+        added
+    )

@@ -149,6 +149,11 @@ streamctl consume flights -g delays
     is_flag=True,
     help="Do not decode keys and values through the context's schema registry. --framing implies this.",
 )
+@click.option(
+    "--plain-unions",
+    is_flag=True,
+    help="Never wrap a record of an Avro union in its type's name, even if another has the same fields.",
+)
 @click.option("--null", metavar="TEXT", help="Text to print for a null key or value.  [default: nothing]")
 @click.option(
     "--framing",

@@ -50,6 +50,7 @@ class ConsumeOptions:
     form: str | None
     parse_json: bool
     is_raw: bool
+    plain_unions: bool
     null: str | None
     framing: str | None
     group: str | None
@@ -80,7 +81,8 @@ class ConsumeOptions:
         from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
 
-        return json_views({} if self.is_raw or self.framing else optional_registry(invocation))
+        registry = {} if self.is_raw or self.framing else optional_registry(invocation)
+        return json_views(registry, plain_unions=self.plain_unions)
 
     def sink(self, invocation: Invocation) -> Sink:
         """Return a sink that writes matching records to stdout in the chosen format. Raises UsageError."""

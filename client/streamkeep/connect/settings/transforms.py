@@ -16,11 +16,12 @@ from msgspec import Raw
 
 from streamkeep.connect.errors import Refused, Rejected
 from streamkeep.connect.policy import Policy
-from streamkeep.connect.records import Record
+from streamkeep.connect.records import DecodedRecord, Record
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
 from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
 from streamkeep.user_functions import GENERATOR, PLAIN, kind_of
 
@@ -38,16 +39,32 @@ class _RowTransform(ABC):
     fields: Collection[str]
 
     def __call__(self, record: Record) -> Record:
+        changes = record.value_changes if isinstance(record, DecodedRecord) else NO_CHANGES
+        aliases = self._named_aliases(changes)
         if record.value is not None:
-            try:
-                row = _ROW.decode(record.value)
-            except msgspec.DecodeError as error:
-                raise Rejected(f"the value is not a JSON object: {error}") from None
-            record.value = msgspec.json.encode(self.edit(row))
+            record.value = self._edited(record.value, aliases, changes.wrapper)
         if published := published_types(record.headers):
-            header = types_header(self.retype(published.members))
+            header = types_header(_under_aliases(self.retype, published.members, aliases))
             record.headers = [header if each[0] == TYPES_HEADER else each for each in record.headers]
         return record
+
+    def _named_aliases(self, changes: FieldChanges) -> dict[str, str]:
+        """Return the earlier name by which this transform knows each field that its schema has renamed."""
+        return {
+            name: alias
+            for name, aliases in changes.aliases.items()
+            for alias in aliases
+            if alias in self.fields and name not in self.fields
+        }
+
+    def _edited(self, value: bytes, aliases: Mapping[str, str], wrapper: str = "") -> bytes:
+        try:
+            row = _ROW.decode(value)
+        except msgspec.DecodeError as error:
+            raise Rejected(f"the value is not a JSON object: {error}") from None
+        if wrapper and wrapper not in self.fields and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
+            row[wrapper] = Raw(self._edited(inner, aliases))
+        return msgspec.json.encode(_under_aliases(self.edit, row, aliases))
 
     def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
         """Return the published types of the edited row. By default, the edited fields lose theirs."""
@@ -63,6 +80,12 @@ class Rename(_RowTransform):
 
     fields: dict[str, str]
     """The new name of each field, by its old name."""
+
+    def __call__(self, record: Record) -> Record:
+        record = super().__call__(record)
+        if isinstance(record, DecodedRecord):
+            record.value_changes = record.value_changes.renamed(self.fields)
+        return record
 
     def edit(self, row: Row) -> Row:
         renamed = {self.fields.get(name, name): value for name, value in row.items()}
@@ -164,6 +187,19 @@ def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Re
     for transform in transforms:
         records = [result for each in records for result in _as_records(transform(each.copy()))]
     return records
+
+
+def _under_aliases(
+    edit: Callable[[dict[str, Any]], dict[str, Any]], fields: dict[str, Any], aliases: Mapping[str, str]
+) -> dict[str, Any]:
+    """Edit the fields while some of them have their aliases as their names."""
+    if not (
+        names := {alias: name for name, alias in aliases.items() if name in fields and alias not in fields}
+    ):
+        return edit(fields)
+    used = {name: alias for alias, name in names.items()}
+    edited = edit({used.get(name, name): each for name, each in fields.items()})
+    return {names.get(name, name): each for name, each in edited.items()}
 
 
 def _as_records(result: Record | Iterable[Record] | None) -> list[Record]:

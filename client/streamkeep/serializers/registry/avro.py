@@ -14,18 +14,20 @@ from numbers import Integral
 from typing import Any, Self
 
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.schemas import avro_type
 from streamkeep.schema_formats import Schema
 from streamkeep.schema_formats.avro.parsing import read_schema
 from streamkeep.schema_formats.avro.types import Type
-from streamkeep.serializers.registry.avro_resolving import Resolver, widened, with_mixed_unions
-from streamkeep.serializers.registry.avro_unions import Brancher, note_read
+from streamkeep.serializers.registry.avro_resolving import Resolver, field_changes, widened, with_mixed_unions
+from streamkeep.serializers.registry.avro_unions import Brancher
 from streamkeep.serializers.registry.avro_wire import Codec, Definition, ForReading, ForWriting
 
 _CONVERTING_TYPE = re.compile(r'"(float|double|logicalType)"')
 """Matches the Avro types for which fastavro may silently change a value when it writes it, for example by
 rounding. Values of a schema with such a type are read back and compared.
 """
+_INDEX = Codec(ForReading(Type("long")))
 
 
 class AvroFormat:
@@ -56,7 +58,8 @@ class AvroFormat:
 
     def _read_as(self, reader: Type) -> None:
         self._resolve = Resolver(self._mixed).converter(self.type, reader)
-        self._unread: Type | None = reader
+        branches = self.type.members if self.type.kind == "union" else [self.type]
+        self._changes = [field_changes(each, reader) for each in branches]
         definition = Definition(reader, is_anonymous=True)
         self.column_type: ColumnType = avro_type(definition.schema, definition.named)
 
@@ -84,9 +87,6 @@ class AvroFormat:
         """Decode a value. A time that `datetime` cannot hold is returned as the stored integer."""
         if self.is_raw:
             return payload
-        if (reader := self._unread) is not None:
-            note_read(reader)
-            self._unread = None
         source = BytesIO(payload)
         try:
             value = self._resolve(self._reading.read(source))
@@ -95,6 +95,10 @@ class AvroFormat:
         if source.tell() < len(payload):
             raise ValueError(f"{len(payload) - source.tell()} bytes follow the Avro value")
         return value
+
+    def changes(self, payload: bytes) -> FieldChanges:
+        """Return what `decode` does to the fields of a valid value. A union's starts with its branch."""
+        return self._changes[_INDEX.read(BytesIO(payload)) if self.type.kind == "union" else 0]
 
 
 def _check_unchanged(given: Any, stored: Any, path: str) -> None:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Any, NoReturn
 
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.schema_formats.avro.resolution import reading_branch
 from streamkeep.schema_formats.avro.types import Field, Type, allows
 from streamkeep.serializers.registry.avro_unions import marker
@@ -160,6 +161,20 @@ def _widened_branch(written: list[Type], branch: Type, made: dict[tuple[Type, Ty
     if branch.name or not written:  # A union can have each name only once.
         return [reduce(lambda wider, each: widened(each, wider, made), written, branch)]
     return list(dict.fromkeys(widened(each, branch, made) for each in written))
+
+
+def field_changes(writer: Type, reader: Type) -> FieldChanges:
+    """Return how the fields differ if a value of `writer`, which is no union, is read as `reader`."""
+    if writer.kind != "record" or (record := reading_branch(reader, writer)) is None:
+        return NO_CHANGES
+    written = {field.name: name for name, field in _targets(writer, record).items()}
+    aliases = {
+        name: earlier
+        for name, field in record.fields.items()
+        if (earlier := [it for it in (written.get(name, name), *field.aliases) if it not in record.fields])
+    }
+    renamed = {name: old for name, old in written.items() if name != old}
+    return FieldChanges(aliases, renamed, tuple(name for name in record.fields if name not in written))
 
 
 def _targets(writer: Type, reader: Type) -> dict[str, Field]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial, reduce
-from itertools import combinations, product, starmap
+from itertools import product, starmap
 from typing import Any
 
 from streamkeep.datatypes.branches import Branch, in_branch, without_branch
-from streamkeep.schema_formats.avro.types import Field, Type
+from streamkeep.schema_formats.avro.types import Type
 from streamkeep.serializers.registry.avro_wire import Codec, ForWriting, is_mixed
 from streamkeep_common.client_log import get_logger
 
@@ -27,29 +27,10 @@ _ALSO_TAKEN_BY = {
     **dict.fromkeys(_BYTES, (*_BYTES, "array")),
 }
 """The kinds of branches to which fastavro may write a value of each kind."""
-_read_types: dict[str, set[tuple[str, ...]]] = {}
-"""The branches of each type that this process has decoded, by the name of the field that has it.
-
-A plain scalar cannot tell where it came from, and is seldom written by the serializer that read it.
-"""
 
 
 def branch_name(branch: Type) -> str:
     return branch.name or branch.kind
-
-
-def note_read(root: Type) -> None:
-    """Note that the program gets values of this type, so that writing them to other unions can warn."""
-    pending, seen = [("", root)], set()
-    while pending:
-        field, kind = pending.pop()
-        branches = kind.members if kind.kind == "union" else [kind]
-        _read_types.setdefault(field, set()).add(tuple(map(branch_name, branches)))
-        for each in branches:
-            pending += [(field, item) for item in each.members]
-            if each not in seen:
-                seen.add(each)
-                pending += [(name, it.type) for name, it in each.fields.items()]
 
 
 def marker(union: Type, branch: Type) -> Callable[[Any], Any] | None:
@@ -82,14 +63,6 @@ def _takes(earlier: Type, branch: Type) -> bool:
     parses_text = earlier.logical_type in ("date", "duration") and branch.kind in _TEXTS
     is_text = branch.logical_type == "duration" and earlier.kind == "string"
     return parses_text or is_text or earlier.kind in _ALSO_TAKEN_BY.get(branch.kind, ())
-
-
-def _has_rival_scalars(union: Type) -> bool:
-    """Return whether some scalar fits several of a union's branches."""
-    return any(
-        _takes(earlier, later) or {earlier.kind, later.kind} == set(_FRACTIONS)
-        for earlier, later in combinations(union.members, 2)
-    )
 
 
 def _may_fit(shown: Type, other: Type, seen: set[tuple[Type, Type]]) -> bool:
@@ -133,23 +106,19 @@ class Brancher:
         self._mixed = mixed
         self._codecs: dict[Type, Codec] = {}
         self._doubted: set[Type] = set()
-        self._with_rivals = {each for each in mixed if each.kind == "union" and _has_rival_scalars(each)}
 
-    def named(self, value: Any, kind: Type, field: Field | None = None) -> Any:
-        """`value` must be valid. `field` is the innermost one that has it."""
+    def named(self, value: Any, kind: Type) -> Any:
+        """`value` must be valid."""
         if kind not in self._mixed or value is None:
             return value
         if kind.kind == "union":
-            return self._union(value, kind, field)
+            return self._union(value, kind)
         if kind.kind == "array":
-            return [self.named(each, kind.members[0], field) for each in value]
+            return [self.named(each, kind.members[0]) for each in value]
         if kind.kind == "map":
-            return {key: self.named(each, kind.members[0], field) for key, each in value.items()}
+            return {key: self.named(each, kind.members[0]) for key, each in value.items()}
         fields = kind.fields
-        return {
-            key: self.named(it, fields[key].type, fields[key]) if key in fields else it
-            for key, it in value.items()
-        }
+        return {key: self.named(it, fields[key].type) if key in fields else it for key, it in value.items()}
 
     def marked(self, value: Any, kind: Type) -> Any:
         """Replace `(branch, value)` by a value that remembers the branch, where fastavro's validation does
@@ -182,33 +151,24 @@ class Brancher:
         is_known = branch.kind == "record" or not (branch.name or branch.members or branch.logical_type)
         return (value[0], item) if is_known else in_branch(without_branch(item), value[0])
 
-    def _union(self, value: Any, union: Type, field: Field | None) -> Any:
+    def _union(self, value: Any, union: Type) -> Any:
         if isinstance(value, tuple):
             name, value = value
             branch = next((each for each in union.members if branch_name(each) == name), None)
-            return name, value if branch is None else self.named(value, branch, field)
+            return name, value if branch is None else self.named(value, branch)
         if (branch := self._remembered(value, union) or self._usual(value, union)) is None:
-            if union in self._with_rivals or isinstance(value, Branch):
-                self._check_scalar(value, union, field)
+            if isinstance(value, Branch):
+                self._warn_of_scalar(value, union)
             return value
-        return branch_name(branch), self.named(value, branch, field)
+        return branch_name(branch), self.named(value, branch)
 
-    def _check_scalar(self, value: Any, union: Type, field: Field | None) -> None:
-        """Warn if a scalar may have been read as another branch than the one that fastavro will choose."""
-        if union in self._doubted or not is_mixed(union):
-            return
-        own = {branch_name(each): each for each in union.members}
-        names = [field.name, *field.aliases] if field else [""]
-        read = set().union(*(_read_types.get(each, ()) for each in names)) - {tuple(own)}
-        if not (read or isinstance(value, Branch)) or not (chosen := self._first_fit(value, union.members)):
-            return
-        if isinstance(value, Branch):
+    def _warn_of_scalar(self, value: Branch, union: Type) -> None:
+        if (
+            union not in self._doubted
+            and is_mixed(union)
+            and (chosen := self._first_fit(value, union.members))
+        ):
             self._warn(union, f"was read as {value.avro_branch}, which it cannot be here", chosen)
-            return
-        for branches in sorted(read):
-            was = self._first_fit(value, [own[each] for each in branches if each in own])
-            if was is not None and was is not chosen:
-                self._warn(union, f"may have been read as {branch_name(was)}", chosen)
 
     def _first_fit(self, value: Any, branches: list[Type]) -> Type | None:
         """Return the branch that fastavro chooses for a scalar."""

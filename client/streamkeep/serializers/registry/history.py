@@ -6,12 +6,13 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
 from streamkeep.schema_formats.avro.resolution import reading_branch
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.client import NotRegisteredError, Place, RegistryClient, Version
 from streamkeep.serializers.registry.formats import DescriptorFormat
-from streamkeep.serializers.registry.protobuf_resolving import later_json, later_typed
+from streamkeep.serializers.registry.protobuf_resolving import later_changes, later_json, later_typed
 
 T = TypeVar("T")
 
@@ -25,12 +26,15 @@ class Reader(NamedTuple):
     typed: Callable[[bytes], tuple[ColumnType, Any]]
     json_type: ColumnType | None = None
     """The type of a JSON Schema, whose data need not be decoded to be shown."""
+    changes: Callable[[bytes], FieldChanges] = lambda _payload: NO_CHANGES
 
 
 def own_reader(form: Any) -> Reader:
     """Return the reader of an Avro or a Protobuf format."""
     if isinstance(form, AvroFormat):
-        return Reader(form.decode, lambda payload: (form.column_type, form.decode(payload)))
+        return Reader(
+            form.decode, lambda payload: (form.column_type, form.decode(payload)), changes=form.changes
+        )
     return Reader(form.decode, lambda payload: typed_message(form.decode(payload)))
 
 
@@ -110,7 +114,9 @@ class History:
         plain = own_reader(own)
         if (resolved := _resolved_reader(own, newest)) is None:
             return plain
-        return Reader(attempt(resolved.decode, plain.decode), attempt(resolved.typed, plain.typed))
+        return resolved._replace(
+            decode=attempt(resolved.decode, plain.decode), typed=attempt(resolved.typed, plain.typed)
+        )
 
     def _places_of(self, schema_id: int) -> list[Place]:
         """Return the schema's last version in each subject that has it, or only in the topic's own."""
@@ -139,4 +145,5 @@ def _resolved_reader(own: Any, newest: Any) -> Reader | None:
 
         return read
 
-    return Reader(reading(later_json, message_json), reading(later_typed, typed_message))
+    changes = reading(lambda old, later: later_changes(old.DESCRIPTOR, later), lambda _old: NO_CHANGES)
+    return Reader(reading(later_json, message_json), reading(later_typed, typed_message), changes=changes)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from google.protobuf.message import Message
 
-from streamkeep.datatypes.branches import with_names
+from streamkeep.datatypes.branches import Branch, with_names
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
 from streamkeep.datatypes.values import compact, with_quoted_floats
 from streamkeep.serializers.registry.checking import AvroChecker, check_message
@@ -22,6 +23,14 @@ from streamkeep.serializers.registry.serializer import (
     RegistrySerializer,
     _schema_id,
 )
+
+
+class DecodedJson(NamedTuple):
+    """A value's column type, and the value as JSON from which that type loses nothing."""
+
+    column_type: ColumnType
+    text: bytes
+    changes: FieldChanges
 
 
 class JsonReader(RegistrySerializer):
@@ -49,14 +58,18 @@ class JsonReader(RegistrySerializer):
         """Return the versions that may once have been the newest for the data that it has read. It blocks."""
         return self._history.versions() if self._history else []
 
-    def to_json(self, data: bytes) -> tuple[ColumnType, bytes]:
-        """Return a value's column type, and the value as JSON from which that type loses nothing."""
-        reader = self._reader(data)
+    def to_json(self, data: bytes) -> DecodedJson:
+        reader, payload = self._reader(data), data[PREFIX_BYTES:]
         if reader.json_type is not None:
-            return reader.json_type, compact(data[PREFIX_BYTES:])
-        column_type, value = reader.typed(data[PREFIX_BYTES:])
+            return DecodedJson(reader.json_type, compact(payload), NO_CHANGES)
+        column_type, value = reader.typed(payload)
+        value, changes = self._as_wanted(value), reader.changes(payload)
+        if isinstance(value, Branch) and value.has_lookalike:
+            changes = changes._replace(wrapper=value.avro_branch)
         text = _encode(value := with_names(value))
-        return column_type, _encode(with_quoted_floats(value)) if b"null" in text else text
+        return DecodedJson(
+            column_type, _encode(with_quoted_floats(value)) if b"null" in text else text, changes
+        )
 
     def validate(self, data: bytes) -> None:
         """Raise ValueError unless the data fits its schema. It blocks to fetch a schema's references."""

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
 from streamkeep.datatypes.declarations import ColumnType, struct_type
+from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
 from streamkeep.schema_formats.protobuf.comparison import compare_messages
 
@@ -27,6 +28,15 @@ def later_typed(old: Message, later: Any) -> tuple[ColumnType, Any]:
     (new_type, new_value), (old_type, old_value) = typed_message(_reparsed(old, later)), typed_message(old)
     value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR)
     return _cached_type(new_type, old_type, later, old.DESCRIPTOR), value
+
+
+@lru_cache(maxsize=256)
+def later_changes(earlier: Any, later: Any) -> FieldChanges:
+    """Return how the fields differ if a message of the descriptor `earlier` is read as `later`."""
+    written = {it.name: old.name for it in later.fields if (old := earlier.fields_by_number.get(it.number))}
+    renamed = {name: old for name, old in written.items() if old not in later.fields_by_name}
+    added = set(later.fields_by_name) - {*written, *earlier.fields_by_name}
+    return FieldChanges({name: [old] for name, old in renamed.items()}, renamed, tuple(added))
 
 
 def _reparsed(old: Message, later: Any) -> Message:

@@ -15,8 +15,9 @@ from typing import Any, Final, Literal, NamedTuple, Self
 
 from google.protobuf.message import Message
 
-from streamkeep.datatypes.branches import with_branch_fields, with_names
+from streamkeep.datatypes.branches import with_branch_fields, with_names, without_branches
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.messages import message_json
 from streamkeep.datatypes.schemas import json_schema_type
 from streamkeep.datatypes.values import compact, decode_leniently, encode_decoded
@@ -87,6 +88,7 @@ class RegistrySerializer:
     ca_file      the certificates to trust for an https:// address, instead of the system's
     timeout_ms   how long a producer's start, `encode` and `decode` retry an unavailable registry. Consumers
                  retry until it is back
+    plain_unions whether values from Avro unions have the exact built-in types, and so forget their branch
 
     Each record is decoded with the schema that its id names: Avro and JSON to dicts and other plain values,
     and Protobuf to messages. An Avro `schema` is also the reader's schema, and a Protobuf class the result's
@@ -111,6 +113,7 @@ class RegistrySerializer:
         token: str | None = None,
         ca_file: str | PathLike[str] | None = None,
         timeout_ms: int = 30_000,
+        plain_unions: bool = False,
     ) -> None:
         access: dict[str, Any] = {
             "user": user,
@@ -120,7 +123,9 @@ class RegistrySerializer:
             "timeout_ms": timeout_ms,
         }
         self._client = RegistryClient(url, **access)
-        self._arguments = (url, subject, schema), {"schema_type": schema_type, "register": register, **access}
+        options = {"schema_type": schema_type, "register": register, "plain_unions": plain_unions}
+        self._arguments = (url, subject, schema), options | access
+        self._has_plain_unions = plain_unions
         self._subject, self._registers, self._schema_type = subject, register, schema_type
         self._given = schema if isinstance(schema, str | type | None) else json.dumps(schema)
         self._format = _given_format(self._given, schema_type)
@@ -151,12 +156,20 @@ class RegistrySerializer:
 
         Raises ValueError if the bytes are invalid or name a schema that the registry does not have.
         """
-        return self._reader(data).decode(data[PREFIX_BYTES:])
+        return self._as_wanted(self._reader(data).decode(data[PREFIX_BYTES:]))
 
     def decode_typed(self, data: bytes) -> tuple[ColumnType, Any]:
         """Return a value's column type and the value, with all its digits. Tables read values this way."""
         column_type, value = self._reader(data).typed(data[PREFIX_BYTES:])
-        return column_type, with_branch_fields(value)
+        return column_type, with_branch_fields(self._as_wanted(value))
+
+    def _as_wanted(self, value: Any) -> Any:
+        return without_branches(value) if self._has_plain_unions else value
+
+    def _field_changes(self, data: bytes) -> FieldChanges:
+        """Return what decoding has done to the fields of this valid data."""
+        reader = self._decoders.get(_schema_id(data))
+        return reader.changes(data[PREFIX_BYTES:]) if reader else NO_CHANGES
 
     def _following(
         self, topic: str, part: str, warn: Callable[[str], None], version: int | None = None
@@ -391,6 +404,9 @@ class JsonView:
         view._shown = with_branch_fields
         return view
 
+    def _field_changes(self, data: bytes) -> FieldChanges:
+        return self._registry._field_changes(data)
+
     def can_decode(self, values: Iterable[bytes | None]) -> bool:
         """Return whether `decode` can handle these values without calling the registry."""
         return self._registry.can_decode(self._plausible(values))
@@ -414,7 +430,7 @@ class JsonView:
             reader, payload = self._registry._reader(data), data[PREFIX_BYTES:]
             if reader.json_type is not None:
                 return compact(payload)
-            value = reader.decode(payload)
+            value = self._registry._as_wanted(reader.decode(payload))
             return encode_decoded(message_json(value) if isinstance(value, Message) else self._shown(value))
         except (ValueError, TypeError):
             self._note_if_false(data)

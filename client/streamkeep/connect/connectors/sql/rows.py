@@ -88,7 +88,7 @@ def text_of(value: bytes) -> str:
 
 def parse(position: int, record: Record) -> Entry:
     try:
-        return Entry(position, record.key, None if record.value is None else _fields(record.value))
+        return Entry(position, record.key, None if record.value is None else split_fields(record.value))
     except _BAD_VALUE as error:
         raise Rejected(
             f"the value is not a JSON object: {error}{registry_hint(record.value)}", position
@@ -155,7 +155,7 @@ def reject_confused_strings(table: Table, entries: Iterable[Entry], records: Seq
 
 def _members(key: bytes, columns: Sequence[str]) -> Fields | None:
     with suppress(KeyError, *_BAD_VALUE):
-        members = _fields(key)
+        members = split_fields(key)
         lowered = {name.lower(): value for name, value in members.items()}
         return {name: members.get(name) or lowered[name.lower()] for name in columns}
     return None
@@ -183,8 +183,8 @@ def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | 
         if column.kind == "json":
             return (column.convert(members[table.key[0]]),) if members else None
         if key.startswith(b"{") and not members:
-            fields = _fields(key)
-            (value,) = _fields(fields["payload"]).values() if "payload" in fields else fields.values()
+            fields = split_fields(key)
+            (value,) = split_fields(fields["payload"]).values() if "payload" in fields else fields.values()
             return (column.convert(value),)
         is_typed = (key.startswith(b'"') or column.kind == "untyped") and not isinstance(key, JsonKey)
         if settings.key_format == "plain" and is_typed and not members:
@@ -192,7 +192,7 @@ def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | 
     return None
 
 
-def _fields(document: bytes) -> Fields:
+def split_fields(document: bytes) -> Fields:
     return {name: bytes(value) for name, value in _decode_object(document).items()}
 
 

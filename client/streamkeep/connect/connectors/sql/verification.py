@@ -12,6 +12,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.connect import Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.engine import rejecting_bad_rows, translated_errors
+from streamkeep.connect.connectors.sql.fitting import fitted
 from streamkeep.connect.connectors.sql.reading import TableReader
 from streamkeep.connect.connectors.sql.rows import Entry, Run, parse, plan_runs
 from streamkeep.connect.connectors.sql.settings import Settings
@@ -128,7 +129,9 @@ class SinkTable(ComparedTable):
     def _convert(self, records: Sequence[Record], entries: Sequence[Entry]) -> list[Change]:
         """Return each record's row key and hash, after the database has converted its values. Rows with the
         same columns are converted in one query."""
-        runs = plan_runs(self._reader.table, entries, self._settings)
+        table, adds = self._reader.table, self._settings.auto_create
+        entries = [fitted(table, each, records[each.position], adds_columns=adds) for each in entries]
+        runs = plan_runs(table, entries, self._settings)
         by_columns: dict[tuple[str, ...], list[tuple[object, ...]]] = {}
         for run in runs:
             by_columns.setdefault(run.columns, []).extend(run.rows)

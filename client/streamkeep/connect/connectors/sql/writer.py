@@ -17,6 +17,7 @@ from sqlalchemy.dialects.postgresql import JSONB
 from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.dialect import Dialect
 from streamkeep.connect.connectors.sql.engine import create_engine, rejecting_bad_rows
+from streamkeep.connect.connectors.sql.fitting import fitted, with_written_names
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -204,6 +205,8 @@ class Writer:
         }
         entries = [parse(index, record) for index, record in enumerate(records) if record.topic in topics]
         table = self._look_up_target(connection, name)
+        if table is not None and self._settings.schema_registry:
+            entries = self._fitted(self._keyed(table), entries, records)
         if self._settings.auto_create and self._extend(connection, name, table, entries, records):
             table = self._look_up_target(connection, name)
         if table is None:
@@ -218,6 +221,11 @@ class Writer:
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         return table, runs
+
+    def _fitted(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> list[Entry]:
+        adds = self._settings.auto_create
+        own = (fitted(table, each, records[each.position], adds_columns=adds) for each in entries)
+        return [with_written_names(table, each, records[each.position]) for each in own]
 
     def _warn_of_rounding(self, table: Table, entries: Sequence[Entry]) -> None:
         """Warn, once for each column, of values that have more digits than the column keeps."""

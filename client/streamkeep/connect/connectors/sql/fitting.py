@@ -1,0 +1,69 @@
+"""Fits records that a schema registry has decoded to a table that was made for another version. No I/O."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from streamkeep.connect.connectors.sql.rows import Entry, Fields, Table, split_fields
+from streamkeep.connect.records import DecodedRecord, JsonKey, Record
+from streamkeep.datatypes.branches import BRANCH_FIELD
+from streamkeep.datatypes.field_changes import FieldChanges
+
+
+def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) -> Entry:
+    """Unwrap a union's record, find columns by fields' aliases, and drop defaults that have no column.
+
+    A sink that `adds_columns` gives the table the newest version's columns instead.
+    """
+    if not isinstance(record, DecodedRecord):
+        return entry
+    key, fields, changes = entry.key, entry.fields, record.value_changes
+    if isinstance(key, JsonKey) and record.key_changes.aliases:
+        key = _fitted_key(table, key, record.key_changes)
+    if fields is not None:
+        fields = _unwrapped(table, fields, changes.wrapper, adds_columns=adds_columns)
+        for name in [] if adds_columns else [each for each in fields if not table.column_of(each)]:
+            free = (each for each in changes.aliases.get(name, ()) if _is_free(table, each, fields))
+            if alias := next(free, None):
+                fields[alias] = fields.pop(name)
+            elif name in changes.added:
+                del fields[name]
+    return Entry(entry.position, key, fields)
+
+
+def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:
+    """Where a table has columns for both names of a field, also fill the one that the writer has used."""
+    if not (isinstance(record, DecodedRecord) and (fields := entry.fields)):
+        return entry
+    renamed = record.value_changes.written_as.items()
+    earlier = {old: fields[new] for new, old in renamed if new in fields and _is_free(table, old, fields)}
+    return entry._replace(fields=fields | earlier)
+
+
+def _is_free(table: Table, name: str, fields: Fields) -> bool:
+    """Return whether the table has a column of this name that none of the fields fills."""
+    return (column := table.column_of(name)) is not None and column not in map(table.column_of, fields)
+
+
+def _unwrapped(table: Table, fields: Fields, wrapper: str, *, adds_columns: bool) -> Fields:
+    if not (wrapper and fields.get(wrapper, b"").startswith(b"{")) or table.column_of(wrapper):
+        return dict(fields)
+    inner = split_fields(fields[wrapper])
+    if table.column_of(BRANCH_FIELD):
+        inner.setdefault(BRANCH_FIELD, msgspec.json.encode(wrapper))
+    if adds_columns and {*map(table.column_of, inner)} <= {None, *table.key}:
+        return dict(fields)  # The table has a column for each branch, and has yet to get this one's.
+    return inner | {name: value for name, value in fields.items() if name != wrapper}
+
+
+def _fitted_key(table: Table, key: JsonKey, changes: FieldChanges) -> JsonKey:
+    with suppress(msgspec.ValidationError):  # It is no object, and so has no fields.
+        fields = split_fields(key)
+        for name, aliases in changes.aliases.items():
+            for alias in aliases:
+                if name in fields and table.column_of(alias) in table.key and _is_free(table, alias, fields):
+                    fields[alias] = fields.pop(name)
+        return JsonKey(msgspec.json.encode({name: msgspec.Raw(each) for name, each in fields.items()}))
+    return key
