@@ -2,11 +2,18 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills endurance size
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
 	$(BIN)/python -m tests.acceptance.replication.history $(or $(MINUTES),5) $(or $(FAULTS),all) $(or $(SEED),1)
+
+endurance: setup ## Hours of light traffic with default settings, and the servers' memory and open files (MINUTES)
+	@$(BIN)/python -m tests.acceptance.endurance $(or $(MINUTES),120)
+
+# ONLY is any of moves, restarts, backup, replay, mirror, compacted, streams and queue. SCALE is 0.1,1 by default.
+size: setup ## Long operations on gigabytes with default settings; needs 24 GB of disk (ONLY, SCALE, CHECKOUT)
+	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.acceptance.size $(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE))
 
 # RATE is the sustainable rate, which `make bench ONLY=fleet` finds.
 overload: setup ## Five times the sustainable rate, beside busy neighbors (RATE, DURATION, NEIGHBORS=none)
