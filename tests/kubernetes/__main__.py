@@ -17,7 +17,15 @@ from functools import partial
 
 from tests.kubernetes import changes, chart, container, orderly, replicas, used
 from tests.kubernetes.client import Client, Step
-from tests.kubernetes.cluster import FOLDER, Cluster, KubectlError, OwnKubernetes, UsersKubernetes, say
+from tests.kubernetes.cluster import (
+    FOLDER,
+    Cluster,
+    KubectlError,
+    OwnKubernetes,
+    UsersKubernetes,
+    keep_logs,
+    say,
+)
 from tests.kubernetes.connect import connect
 from tests.kubernetes.image import TAG, Builder
 from tests.kubernetes.misuse import misuse
@@ -66,12 +74,16 @@ def main() -> int:
     with _cluster() as cluster:
         if cluster is None:
             return 2
+        code = 1
         try:
-            return _run(cluster)
+            code = _run(cluster)
         except (KubectlError, AssertionError) as error:
             say(f"FAILED: {error}")
             _show_trouble(cluster)
-            return 1
+        finally:
+            if code:
+                keep_logs(cluster)
+        return code
 
 
 def _one_container() -> None:

@@ -2,7 +2,7 @@
 
 import json
 
-from tests.kubernetes.cluster import say
+from tests.kubernetes.cluster import keep_logs, say
 from tests.kubernetes.orderly import ORDERLY_S
 from tests.kubernetes.releases import APPLICATION, Release, tenant_namespace
 
@@ -47,6 +47,8 @@ def operate(cluster, judge):
         _reinstall(shop)
         assert shop.credentials() == credentials
         code |= judge(shop.client)
+        if code:
+            keep_logs(cluster, namespace)
         _grow_volumes(shop)
         _recover(shop)
         return code

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -18,6 +19,7 @@ SCRIPTS = Path(__file__).parent / "cluster"
 FOLDER = Path(os.environ.get("KUBE_DIR", "/tmp/kube"))
 CLOCK = RealClock()
 NAMESPACE = "streamkeep"
+SHOWN_LOG_LINES = 40
 
 
 class KubectlError(RuntimeError):
@@ -144,6 +146,26 @@ def log_of(cluster: Cluster, pod: str, container: str = "broker", namespace: str
         with suppress(KubectlError):  # there may be no earlier one
             text += cluster.kubectl("logs", pod, "--container", container, which, namespace=namespace)
     return text
+
+
+def keep_logs(cluster: Cluster, namespace: str = NAMESPACE) -> None:
+    """Save the log of every container in a folder that outlives the cluster. Print the end of each server's
+    log too, because CI keeps only the output.
+    """
+    try:
+        pods = cluster.get("pods", namespace=namespace)["items"]
+    except KubectlError as error:
+        say(f"the logs of {namespace} could not be saved: {error}")
+        return
+    folder = Path(tempfile.mkdtemp(prefix=f"kubernetes-logs-{namespace}-"))
+    for pod in pods:
+        name, spec = pod["metadata"]["name"], pod["spec"]
+        for container in (each["name"] for each in (*spec.get("initContainers", ()), *spec["containers"])):
+            text = log_of(cluster, name, container, namespace)
+            (folder / f"{name}.{container}.log").write_text(text)
+            if container in {"broker", "coordinator"}:
+                say("\n".join([f"--- {name}", *text.splitlines()[-SHOWN_LOG_LINES:]]))
+    say(f"the logs of {namespace} are in {folder}")
 
 
 def say(text: str) -> None:

@@ -6,7 +6,7 @@ import json
 from contextlib import contextmanager
 
 from tests.kubernetes.client import DETOUR, Client
-from tests.kubernetes.cluster import KubectlError, say
+from tests.kubernetes.cluster import KubectlError, keep_logs, say
 from tests.kubernetes.orderly import KAFKA_CLIENT, ROOT
 
 CHART = str(ROOT / "deploy" / "helm" / "streamkeep")
@@ -36,7 +36,8 @@ def tenant_namespace(cluster, name):
         kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
         kubectl("create", "rolebinding", TENANT, "--clusterrole=admin", f"--user={TENANT}")
         yield name
-    except (KubectlError, AssertionError):
+    except Exception:
+        keep_logs(cluster, name)
         say(kubectl("get", "pods", "-o", "wide"))
         say(kubectl("logs", "--selector=batch.kubernetes.io/job-name", "--prefix", "--ignore-errors"))
         raise
