@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import HashedFrames, PartitionLog
@@ -16,8 +18,10 @@ from streamkeep_common.errors import (
     StreamkeepError,
     to_proto,
 )
+from streamkeep_common.progress import OnProgress
 from streamkeep_common.seams import CallInfo, RpcError, Status
 from streamkeep_proto.v1.replication_pb2 import (
+    HashProgress,
     HashReplica,
     HashReplicasRequest,
     HashReplicasResponse,
@@ -30,13 +34,13 @@ MAX_REPLICAS_PER_REQUEST = 1_000
 class ReplicaHashesService:
     """Hashes this broker's replicas, whether they lead or follow.
 
-    Hashing is limited by the disk's read speed, so callers should request a large log in several offset
-    ranges.
+    Hashing a large log takes long, so a caller can ask for its progress in further requests.
     """
 
     def __init__(self, *, partitions: Partitions, logs: LogManager) -> None:
         self._partitions = partitions
         self._logs = logs
+        self._running: dict[tuple[bytes, int, int], HashProgress] = {}
 
     async def hash_replicas(self, request: HashReplicasRequest, _call: CallInfo) -> HashReplicasResponse:
         """Return one hash for each requested replica, in request order."""
@@ -51,13 +55,14 @@ class ReplicaHashesService:
         return response
 
     async def _hash(self, item: HashReplica) -> ReplicaHash:
-        answer = ReplicaHash(topic_id=item.topic_id, partition=item.partition)
+        progress = self._running.get((item.topic_id, item.partition, item.progress_of))
+        answer = ReplicaHash(topic_id=item.topic_id, partition=item.partition, progress=progress)
         try:
             partition = self._partitions.find(item.topic_id, item.partition)
             log = partition.log
-            hashed = await (
-                self._hash_values(partition, item) if item.last_values else _hashed(partition, item)
-            )
+            with self._tracked(item) as on_progress:
+                hash_range = self._hash_values if item.last_values else _hashed
+                hashed = await hash_range(partition, item, on_progress)
         except StreamkeepError as error:
             answer.error.CopyFrom(to_proto(error))
             return answer
@@ -71,17 +76,36 @@ class ReplicaHashesService:
         answer.compacted_end = log.compacted.compacted_end
         return answer
 
-    async def _hash_values(self, partition: Partition, item: HashReplica) -> HashedFrames:
+    @contextmanager
+    def _tracked(self, item: HashReplica) -> Iterator[OnProgress]:
+        key, progress = (
+            (item.topic_id, item.partition, item.hash_id),
+            HashProgress(is_queued=item.last_values),
+        )
+
+        def on_progress(read_bytes: int, total_bytes: int) -> None:
+            progress.read_bytes, progress.total_bytes, progress.is_queued = read_bytes, total_bytes, False
+
+        if item.hash_id:
+            self._running[key] = progress
+        try:
+            yield on_progress
+        finally:
+            self._running.pop(key, None)
+
+    async def _hash_values(
+        self, partition: Partition, item: HashReplica, on_progress: OnProgress
+    ) -> HashedFrames:
         log = partition.log
         from_offset, to_offset = _range(log, item)
         try:
-            hashed = await self._logs.hash_last_values(log, from_offset, to_offset)
+            hashed = await self._logs.hash_last_values(log, from_offset, to_offset, on_progress)
         except (CorruptLogError, OSError) as error:
             raise read_failure(partition, error) from error
         return HashedFrames(hashed.sha256, from_offset, to_offset, hashed.keys)
 
 
-async def _hashed(partition: Partition, item: HashReplica) -> HashedFrames:
+async def _hashed(partition: Partition, item: HashReplica, on_progress: OnProgress) -> HashedFrames:
     """Hash the requested range of a replica's log.
 
     A read error marks the replica as damaged, unless the log was suspended or its segments changed during
@@ -91,7 +115,7 @@ async def _hashed(partition: Partition, item: HashReplica) -> HashedFrames:
     segments = log.segments
     from_offset, to_offset = _range(log, item)
     try:
-        return await log.hash_frames(from_offset, to_offset)
+        return await log.hash_frames(from_offset, to_offset, on_progress)
     except (CorruptLogError, OSError) as error:
         if log.is_suspended or log.segments is not segments:
             raise StorageFailedError(f"{partition.name} was changed while it was read") from error

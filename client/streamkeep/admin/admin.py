@@ -24,6 +24,7 @@ from google.protobuf.message import Message
 
 from streamkeep.admin import queues
 from streamkeep.admin.access import AccessDecision, acl_records, log_warnings, user_record
+from streamkeep.admin.hashing import Hashes
 from streamkeep.admin.outcomes import Answers, Outcomes, by_partition, change_topics, in_portions, not_deleted
 from streamkeep.admin.placement import Reassignment, in_partition_portions, partition_names, reassignments_of
 from streamkeep.admin.replicas import (
@@ -112,6 +113,7 @@ from streamkeep_common.image.access import (
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.queues import queue_definition
 from streamkeep_common.retry import RetryPolicy, call_with_retries
@@ -1264,15 +1266,19 @@ class ClusterAdmin:
                 sizes.setdefault(topic_partition, {})[broker_id] = replica
         return sizes
 
-    async def verify_replicas(self, topics: Iterable[str] = ()) -> list[VerifiedPartition]:
+    async def verify_replicas(
+        self, topics: Iterable[str] = (), *, on_progress: OnProgress | None = None
+    ) -> list[VerifiedPartition]:
         """Compare the replicas of each partition of these topics (default: all) by their SHA-256 hashes.
 
         Each replica compacts independently, so compacted partitions are compared by the latest value of each
         key. Replicas that disagree are checked again a few times, since a reassignment may be in progress. A
         broker may repair a damaged replica between two checks; the result then lists that broker in
         `wrong_before`. Producers and consumers are not interrupted. Raises UnknownTopicError.
+
+        `on_progress` is called with the bytes that the brokers have read, and an estimate of the total.
         """
-        names = list(topics)
+        names, hashes = list(topics), Hashes(self._client, on_progress or ignore_progress)
         verified: dict[TopicPartition, VerifiedPartition] = {}
         for round_ in range(ROUNDS):
             if round_:
@@ -1287,7 +1293,7 @@ class ClusterAdmin:
             ]
             for deleted in verified.keys() - there.keys():
                 del verified[deleted]
-            for topic_partition, result in (await self._verify(pending)).items():
+            for topic_partition, result in (await self._verify(pending, hashes)).items():
                 earlier = verified.get(topic_partition)
                 verified[topic_partition] = result if earlier is None else result.seen_after(earlier)
             if not any(map(needs_recheck, verified.values())):
@@ -1295,13 +1301,11 @@ class ClusterAdmin:
         return [verified[topic_partition] for topic_partition in sorted(verified)]
 
     async def _verify(
-        self, partitions: Sequence[tuple[TopicInfo, PartitionInfo]]
+        self, partitions: Sequence[tuple[TopicInfo, PartitionInfo]], hashes: Hashes
     ) -> dict[TopicPartition, VerifiedPartition]:
-        brokers = sorted({broker for _, partition in partitions for broker in partition.replicas})
         addresses = await self.broker_addresses()
-        dirs = await self._log_dirs_of(brokers, addresses)
-        comparison = Comparison(self._client, dirs, addresses)
-        compared = await asyncio.gather(*(comparison.of(*each) for each in partitions))
+        list_dirs = partial(self._log_dirs_of, addresses=addresses)
+        compared = await Comparison(hashes, self._client.clock, list_dirs, addresses).of(partitions)
         return {each.topic_partition: each for each in compared}
 
     # --- waiting for changes ---

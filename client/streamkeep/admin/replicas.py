@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeAlias
 
-from streamkeep.client import Client
+from streamkeep.admin.hashing import Hashes
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     CorruptLogError,
@@ -16,13 +17,13 @@ from streamkeep_common.errors import (
     StreamkeepError,
     raise_if_error,
 )
-from streamkeep_common.methods import HASH_REPLICAS
+from streamkeep_common.seams.clock import Clock
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
-from streamkeep_proto.v1.replication_pb2 import HashReplica, HashReplicasRequest
+from streamkeep_proto.v1.replication_pb2 import HashReplica
 
-HASH_TIMEOUT_S = 300.0
-"""The timeout for hashing one replica. It is enough for a replica of about 100 GB."""
+FRESH_S = 5.0
+"""How old the offsets that define a hash's range may be. Retention and compaction overtake older ones."""
 
 AT_A_TIME = 4
 """How many partitions are hashed concurrently. Hashing competes with clients for the disks."""
@@ -117,57 +118,74 @@ class Comparison:
     """One pass of `Admin.verify_replicas`, which asks brokers for the hashes of their replicas and compares
     them.
 
-    `dirs` holds each broker's log directories, or the error from listing them. Brokers with an error are not
-    asked for hashes.
+    `list_dirs` returns each broker's log directories, or the error from listing them. Brokers with an error
+    are not asked again.
     """
 
     def __init__(
         self,
-        client: Client,
-        dirs: Mapping[int, list[LogDir] | StreamkeepError],
+        hashes: Hashes,
+        clock: Clock,
+        list_dirs: Callable[[Sequence[int]], Awaitable[Mapping[int, list[LogDir] | StreamkeepError]]],
         addresses: Mapping[int, str],
     ) -> None:
-        self._client = client
+        self._hashes = hashes
+        self._clock = clock
+        self._list_dirs = list_dirs
         self._addresses = addresses
         self._held: dict[int, dict[tuple[bytes, int], LogDirReplica]] = {}
         self._silent: dict[int, StreamkeepError] = {}
         self._compacted: set[tuple[bytes, int]] = set()
         """The compacted partitions. Their replicas need to agree only on the latest value of each key."""
-        for broker_id, result in dirs.items():
-            if isinstance(result, StreamkeepError):
-                self._silent[broker_id] = result
-            else:
-                self._held[broker_id] = {
-                    (each.topic_id, each.partition): each for each in replicas_in(result)
-                }
+        self._listed_s = -math.inf
         self._turns = asyncio.Semaphore(AT_A_TIME)
 
-    async def of(self, topic: TopicInfo, partition: PartitionInfo) -> VerifiedPartition:
+    async def of(self, partitions: Sequence[tuple[TopicInfo, PartitionInfo]]) -> list[VerifiedPartition]:
+        await self._list(sorted({broker for _, partition in partitions for broker in partition.replicas}))
+        for topic, partition in partitions:
+            for broker, each in self._present(topic, partition).items():
+                self._hashes.expect(self._addresses[broker], each.topic_id, each.partition, each.size_bytes)
+        return await asyncio.gather(*(self._verify(*each) for each in partitions))
+
+    async def _list(self, brokers: Sequence[int]) -> None:
+        for broker, result in (await self._list_dirs(brokers)).items():
+            if isinstance(result, StreamkeepError):
+                self._silent[broker] = result
+                self._held.pop(broker, None)
+            else:
+                self._held[broker] = {(each.topic_id, each.partition): each for each in replicas_in(result)}
+        self._listed_s = self._clock.monotonic()
+
+    def _present(self, topic: TopicInfo, partition: PartitionInfo) -> dict[int, LogDirReplica]:
         key = topic.topic_id, partition.partition
-        in_sync = partition.isr or partition.replicas  # if the ISR is empty, compare all replicas
-        present = [held[key] for broker, held in self._held.items() if key in held and broker in in_sync]
-        from_offset = max(
-            (max(each.log_start_offset, each.local_start_offset) for each in present), default=0
-        )
-        to_offset = max(from_offset, min((each.high_watermark for each in present), default=0))
-        asked = HashReplica(
-            topic_id=topic.topic_id,
-            partition=partition.partition,
-            from_offset=from_offset,
-            to_offset=to_offset,
-        )
+        return {
+            each: self._held[each][key] for each in _compared(partition) if key in self._held.get(each, ())
+        }
+
+    async def _verify(self, topic: TopicInfo, partition: PartitionInfo) -> VerifiedPartition:
         async with self._turns:
-            verified = await self._compare(topic, partition, asked, in_sync)
-            if verified.differing and key in self._compacted:
-                asked.last_values = True
-                stable = [each.last_stable_offset for each in present if each.HasField("last_stable_offset")]
-                asked.to_offset = max(from_offset, min([to_offset, *stable]))
-                verified = await self._compare(topic, partition, asked, in_sync)
+            verified = await self._compare(topic, partition, last_values=False)
+            if verified.differing and (topic.topic_id, partition.partition) in self._compacted:
+                verified = await self._compare(topic, partition, last_values=True)
         return verified
 
     async def _compare(
-        self, topic: TopicInfo, partition: PartitionInfo, asked: HashReplica, in_sync: Sequence[int]
+        self, topic: TopicInfo, partition: PartitionInfo, *, last_values: bool
     ) -> VerifiedPartition:
+        if self._clock.monotonic() - self._listed_s > FRESH_S:
+            await self._list(list(self._held))
+        present, in_sync = self._present(topic, partition).values(), _compared(partition)
+        start = max((max(each.log_start_offset, each.local_start_offset) for each in present), default=0)
+        ends = [each.high_watermark for each in present]
+        if last_values:
+            ends += [each.last_stable_offset for each in present if each.HasField("last_stable_offset")]
+        asked = HashReplica(
+            topic_id=topic.topic_id,
+            partition=partition.partition,
+            from_offset=start,
+            to_offset=max(start, min(ends, default=0)),
+            last_values=last_values,
+        )
         answers = await asyncio.gather(
             *(self._digest(each, asked, is_in_sync=each in in_sync) for each in partition.replicas)
         )
@@ -184,18 +202,18 @@ class Comparison:
             return self._silent[broker_id]
         if not is_in_sync:
             return ReplicaNotAvailableError(f"the replica on broker {broker_id} is not in sync yet")
-        request = HashReplicasRequest(replicas=[asked])
         try:
-            answer = await self._client.call_broker(
-                self._addresses[broker_id], HASH_REPLICAS, request, timeout_s=HASH_TIMEOUT_S
-            )
-            (replica,) = answer.replicas
-            raise_if_error(replica.error)
+            replica = await self._hashes.of(self._addresses[broker_id], asked)
             if replica.compacted_end:
                 self._compacted.add((asked.topic_id, asked.partition))
         except StreamkeepError as error:
             return error
         return Digest(replica.from_offset, replica.to_offset, replica.size_bytes, replica.sha256)
+
+
+def _compared(partition: PartitionInfo) -> Sequence[int]:
+    """Return the in-sync replicas, or all replicas if none is in sync."""
+    return partition.isr or partition.replicas
 
 
 def replicas_in(dirs: Iterable[LogDir]) -> Iterator[LogDirReplica]:

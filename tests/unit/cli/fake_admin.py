@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 import pytest
@@ -18,6 +19,7 @@ from streamkeep import TopicPartition
 from streamkeep.admin.placement import Reassignment
 from streamkeep.admin.replicas import VerifiedPartition
 from streamkeep_common.errors import StreamkeepError, to_proto
+from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import (
     BrokerInfo,
@@ -127,7 +129,7 @@ class FakeAdmin:
         self.asked.append(("elect", list(named), unclean, validate_only))
         return self.elections
 
-    async def verify_replicas(self, topics: Iterable[str]) -> list[VerifiedPartition]:
+    async def verify_replicas(self, topics: Iterable[str], on_progress: Any) -> list[VerifiedPartition]:
         return self.verified
 
     # --- brokers and topics ---
@@ -178,7 +180,9 @@ def fake_cluster(admin: FakeAdmin, monkeypatch: pytest.MonkeyPatch) -> None:
 
     def ask(_invocation: Invocation, work: Callable[[Any], Awaitable[Any]]) -> Any:
         async def run() -> Any:
-            return await work(Cluster(cast(Any, None), cast(Any, admin), warn=note))
+            return await work(
+                Cluster(cast(Any, SimpleNamespace(clock=RealClock())), cast(Any, admin), warn=note)
+            )
 
         return asyncio.run(run())
 

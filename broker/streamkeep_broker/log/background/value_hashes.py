@@ -12,6 +12,7 @@ from streamkeep_broker.log.background.tasks import DAMAGED, LAST_VALUES
 from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptLogError, OffsetNotAvailableError, StorageFailedError
+from streamkeep_common.progress import OnProgress
 
 ATTEMPTS = 5
 """How many times hashing is attempted. Retention or truncation may remove the files that are being read."""
@@ -25,15 +26,30 @@ class HashedValues(NamedTuple):
 
 
 async def hash_last_values(
-    heavy_work: HeavyWork, log: PartitionLog, from_offset: int, to_offset: int, *, map_bytes: int
+    heavy_work: HeavyWork,
+    log: PartitionLog,
+    from_offset: int,
+    to_offset: int,
+    *,
+    map_bytes: int,
+    on_progress: OnProgress,
 ) -> HashedValues:
     """Hash the last value of each key between these offsets, to compare replicas of a compacted topic."""
     async with log.cleaning.lock:
-        return await _hash(heavy_work, log, from_offset, to_offset, map_bytes)
+        on_progress(0, 0)
+        return await _hash(
+            heavy_work, log, from_offset, to_offset, map_bytes=map_bytes, on_progress=on_progress
+        )
 
 
 async def _hash(
-    heavy_work: HeavyWork, log: PartitionLog, from_offset: int, to_offset: int, map_bytes: int
+    heavy_work: HeavyWork,
+    log: PartitionLog,
+    from_offset: int,
+    to_offset: int,
+    *,
+    map_bytes: int,
+    on_progress: OnProgress,
 ) -> HashedValues:
     for _ in range(ATTEMPTS):
         if log.compacted.compacted_end > to_offset:
@@ -54,7 +70,8 @@ async def _hash(
         )
         try:
             async with aclosing(heavy_work.do({"kind": LAST_VALUES, "task": asdict(task)})) as results:
-                result = await anext(results)
+                while "read_bytes" in (result := await anext(results)):
+                    on_progress(result["read_bytes"], result["total_bytes"])
         except FileNotFoundError:
             continue
         if DAMAGED not in result:

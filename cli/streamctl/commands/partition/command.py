@@ -186,10 +186,12 @@ def verify(invocation: Invocation, /, *, topics: tuple[str, ...]) -> None:
     """
     from streamctl.commands.partition.verified import show_verified
     from streamctl.connection import ask
+    from streamctl.ui.progress import show_progress
 
     async def work(cluster: Cluster) -> list[VerifiedPartition]:
         for name in topics:
             await cluster.topic(name)
-        return await cluster.admin.verify_replicas(topics)
+        with show_progress("verifying") as report:
+            return await cluster.admin.verify_replicas(topics, on_progress=report)
 
     show_verified(invocation, ask(invocation, work))
