@@ -1,4 +1,4 @@
-"""Detects operations that have stopped making progress."""
+"""Detects reads that have stopped making progress."""
 
 from __future__ import annotations
 
@@ -7,30 +7,10 @@ from collections.abc import AsyncIterator
 
 from streamctl.errors import CommandError, ExitCode
 from streamkeep import ConsumedBatch, Consumer
-from streamkeep_common.seams.real.clock import RealClock
 
 
 class StalledError(CommandError):
     """No record arrives although more are available."""
-
-
-class Stall:
-    """Detects that an operation has made no progress for `timeout_s`. The timer starts on construction."""
-
-    def __init__(self, timeout_s: float) -> None:
-        self._timeout_s = timeout_s
-        self._clock = RealClock()
-        self._changed_s = self._clock.monotonic()
-        self._state: tuple[int, ...] = ()
-
-    def is_over(self, *state: int) -> bool:
-        """Return whether to give up waiting, because `state` has stayed the same for longer than the timeout.
-
-        `state` is any measure of the operation's progress.
-        """
-        if state != self._state:
-            self._state, self._changed_s = state, self._clock.monotonic()
-        return self._clock.monotonic() - self._changed_s > self._timeout_s
 
 
 async def next_batch(

@@ -5,7 +5,6 @@ It reads what they store as plain JSON, so that an admin client imports neither 
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
@@ -20,6 +19,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
@@ -92,9 +92,10 @@ async def find_connectors(topics: Collection[str], read: Read) -> list[Connector
 
 async def read_from(client: Client, topic: str) -> Rows:
     """A `Read` for a cluster. A topic that cannot be read now, or by this user, counts as empty."""
+    deadline = ProgressDeadline(client.request_timeout_s, client.clock)
     try:
-        async with asyncio.timeout(client.request_timeout_s):
-            return await load(client, TopicPartition(topic, 0), wait=False)
+        async with deadline.enforced():
+            return await load(client, TopicPartition(topic, 0), wait=False, on_batch=deadline.advance)
     except (StreamkeepError, TimeoutError) as error:
         _logger.warning("cannot tell which topics %s names: %s", topic, str(error) or "it timed out")
         return {}

@@ -145,6 +145,7 @@ async def load(
     prefix: bytes = b"",
     wait: bool = True,
     isolation: Isolation = "read_committed",
+    on_batch: Callable[[], None] = lambda: None,
 ) -> dict[bytes, bytes]:
     """Read a partition and return the latest value of each key that starts with `prefix`, omitting deleted
     keys. See `Loader.catch_up` for `wait` and for the errors.
@@ -152,6 +153,7 @@ async def load(
     rows: dict[bytes, bytes | None] = {}
 
     def apply(batch: ConsumedBatch) -> None:
+        on_batch()
         if batch.keys is not None:
             pairs = zip(batch.keys, batch.values, strict=True)
             rows.update((key, value) for key, value in pairs if key is not None and key.startswith(prefix))

@@ -60,6 +60,7 @@ class ProgressDeadline:
     async def enforced(self) -> AsyncIterator[None]:
         """Cancel the block and raise TimeoutError when the deadline passes, as `asyncio.timeout` does."""
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def check() -> None:
             nonlocal timer

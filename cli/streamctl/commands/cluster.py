@@ -236,15 +236,17 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
 
     \b
     streamctl cluster health || send-alert
-    streamctl cluster health --wait --timeout 120    after a restart
+    streamctl cluster health --wait --timeout 1h    after a restart; shows how the replicas catch up
     """
+    from streamctl.commands.recovering import until_healthy
+    from streamctl.connection import ask
     from streamctl.reports.health import check_health
     from streamctl.reports.problems import faults, passing
 
     if wait and watch_s is not None:
         raise click.UsageError("--wait and --watch cannot be used together")
     if wait:
-        found = _until_healthy(invocation)
+        found = ask(invocation, lambda it: until_healthy(it, timeout_s=invocation.stall_timeout_s))
         _show_health(invocation, found)
         _fail_if_unhealthy(passing(found))
         return
@@ -256,35 +258,6 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
 
     query_and_show(invocation, watch_s, check_health, show)
     _fail_if_unhealthy(faults(last))
-
-
-def _until_healthy(invocation: Invocation) -> list[Problem]:
-    """Poll until only lasting problems remain or the timeout expires, and return the remaining problems."""
-    import asyncio
-
-    from streamctl.commands.partition.moves import POLL_S
-    from streamctl.connection import ask
-    from streamctl.reports.health import check_health
-    from streamctl.reports.problems import passing
-    from streamkeep import StreamkeepError
-    from streamkeep_common.seams.real.clock import RealClock
-
-    clock = RealClock()
-    deadline_s = clock.monotonic() + invocation.stall_timeout_s
-
-    async def work(cluster: Cluster) -> list[Problem]:
-        while True:
-            try:
-                found = await check_health(cluster)
-            except StreamkeepError as error:
-                if not error.retriable or clock.monotonic() > deadline_s:
-                    raise
-                continue
-            if not passing(found) or clock.monotonic() > deadline_s:
-                return found
-            await asyncio.sleep(POLL_S)
-
-    return ask(invocation, work)
 
 
 def _show_health(invocation: Invocation, found: list[Problem]) -> None:

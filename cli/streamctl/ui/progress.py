@@ -130,10 +130,21 @@ def bytes_bar(total_bytes: int | None) -> AbstractContextManager[Advance]:
 
 
 @contextmanager
-def status_line() -> Iterator[Callable[[str], None]]:
-    """Yield a function that redraws one line on stderr, if that is a terminal. Clear the line on exit."""
+def status_line(*, is_logged: bool = False) -> Iterator[Callable[[str], None]]:
+    """Yield a function that redraws one line on stderr, if that is a terminal. Clear the line on exit.
+
+    It is for work without a measurable total. With `is_logged`, other streams get the line now and then.
+    """
+    due_s = monotonic() + FIRST_LINE_S
+
+    def log(text: str) -> None:
+        nonlocal due_s
+        if is_logged and monotonic() >= due_s:
+            due_s = monotonic() + LINE_EVERY_S
+            note(escape_line(text))
+
     if not is_colourful(sys.stderr):
-        yield lambda _text: None
+        yield log
         return
 
     def show(text: str) -> None:

@@ -31,7 +31,7 @@ def verify(invocation: Invocation, target: str, pairs: Sequence[str], *, limit: 
         entry = find_connector(log, name_of(target, pairs))
         runtime = check_runtime(log, given or _definition_of(entry, trust=trust))
         redact = runtime.context().redact
-        with status_line() as show:
+        with status_line(is_logged=True) as show:
 
             def on_progress(table: str, activity: str, count: int) -> None:
                 show(f"{table}: {activity}" + (f" ({count:,})" if count else ""))

@@ -16,11 +16,11 @@ from streamctl.commands.demo.run import PARTITIONS, TOPIC, temporary_cluster
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation
 from streamctl.reports.table import Table
-from streamctl.stalls import Stall
 from streamctl.ui.output import emit, is_colourful, note
 from streamctl.ui.table import render
 from streamkeep import Admin, Client, Producer
 from streamkeep.streams import App, View, count, mean
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.seams.real.clock import RealClock
 
 RESULTS = "delays"
@@ -81,7 +81,7 @@ async def _stream(
 
     Stops when the Streams application has counted every flight, has ended, or makes no more progress.
     """
-    sent, stall = 0, Stall(_STALL_S)
+    sent, deadline = 0, ProgressDeadline(_STALL_S, RealClock())
     async with Producer(client) as producer:
         with _live_table() as draw:
             while True:
@@ -92,7 +92,8 @@ async def _stream(
                 found = dict(sorted(view.items(), key=lambda row: (-row[1].departures, row[0])))
                 draw(_table(found))
                 counted = sum(each.departures for each in found.values())
-                if counted >= len(flights) or running.done() or stall.is_over(counted):
+                deadline.observe("flights", counted)
+                if counted >= len(flights) or running.done() or deadline.has_passed:
                     return found
 
 

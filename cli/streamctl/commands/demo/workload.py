@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from streamctl.commands.demo.flights import Departures
-from streamctl.stalls import Stall
 from streamctl.ui.progress import progress_bar
 from streamkeep import Admin, Client, Consumer, Deliveries, Producer, TopicPartition
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.seams import Clock
+from streamkeep_common.seams.real.clock import RealClock
 
 CHUNK_RECORDS = 250
 CHUNK_EVERY_S = 0.02
@@ -116,8 +117,9 @@ class Readers:
 
     async def wait_for(self, count: int) -> None:
         """Wait until `count` records have been read, or no more arrive."""
-        stall = Stall(STALL_S)
-        while len(self.values) < count and not stall.is_over(len(self.values)):
+        deadline = ProgressDeadline(STALL_S, RealClock())
+        while len(self.values) < count and not deadline.has_passed:
+            deadline.observe("values", len(self.values))
             await self._clock.sleep(POLL_S)
 
     async def _join(self, after: int) -> None:

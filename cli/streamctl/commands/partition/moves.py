@@ -7,16 +7,19 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
-from streamctl.reports.moves import MoveProgress, disk_trouble, moves_in_progress
-from streamctl.stalls import Stall
+from streamctl.reports.catch_up import Awaited, CatchUp
+from streamctl.reports.moves import disk_trouble
 from streamctl.text import brokers_text, counted
 from streamctl.ui.output import note
-from streamctl.ui.progress import progress_bar
+from streamctl.ui.progress import show_progress
+from streamkeep import StreamkeepError
+from streamkeep_common.progress import ProgressDeadline
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.commands.partition.planned import PlannedMove
     from streamctl.invocation import Invocation
+    from streamkeep.admin.placement import Reassignment
 
 POLL_S = 0.5
 """The minimum interval between two polls of the reassignments in progress."""
@@ -35,20 +38,43 @@ async def until_moved(
     """
     wanted = set(partitions)
     topics = sorted({topic for topic, _ in wanted})
-    stall = Stall(stall_timeout_s)
-    left = len(wanted)
-    with progress_bar("partitions moved", len(wanted)) as advance:
+    deadline = ProgressDeadline(stall_timeout_s, cluster.client.clock)
+    catch_up = CatchUp(cluster, deadline)
+
+    async def poll() -> list[Reassignment]:
+        moves = [it for it in await cluster.admin.list_reassignments(topics) if it.topic_partition in wanted]
+        await catch_up.measure(awaited_by(moves))
+        return moves
+
+    with show_progress(f"moving {counted(len(wanted), 'partition')}") as report:
         while True:
             began_s = asyncio.get_running_loop().time()
-            moves = await moves_in_progress(cluster, topics)
-            moves = [each for each in moves if each.move.topic_partition in wanted]
-            advance(left - len(moves))
-            left = len(moves)
+            try:
+                moves = await poll()
+            except StreamkeepError as error:
+                if not error.retriable or deadline.has_passed:
+                    raise
+                await asyncio.sleep(POLL_S)
+                continue
             if not moves:
                 return
-            if stall.is_over(left, sum(each.copied_bytes for each in moves)):
-                raise CommandError(await _stalled(cluster, moves, stall_timeout_s), ExitCode.UNAVAILABLE)
+            catch_up.report(report)
+            deadline.observe("moves", -len(moves))
+            if deadline.has_passed:
+                raise CommandError(
+                    await _stalled(cluster, catch_up, moves, stall_timeout_s), ExitCode.UNAVAILABLE
+                )
             await pause_after_poll(began_s)
+
+
+def awaited_by(moves: Iterable[Reassignment]) -> list[Awaited]:
+    """Return the replicas that must get in sync for these moves to end."""
+    return [
+        Awaited(it.topic_partition, each, it.leader)
+        for it in moves
+        for each in it.target
+        if each not in it.isr
+    ]
 
 
 async def pause_after_poll(began_s: float) -> None:
@@ -83,16 +109,18 @@ async def until_all_moved(
     note("All replicas are copied.")
 
 
-async def _stalled(cluster: Cluster, left: Sequence[MoveProgress], stall_timeout_s: float) -> str:
-    first = left[0].move
-    waiting = [broker for broker in first.target if broker not in first.isr]
-    why = f"is waiting for {brokers_text(waiting)} to catch up"
+async def _stalled(
+    cluster: Cluster, catch_up: CatchUp, left: Sequence[Reassignment], stall_timeout_s: float
+) -> str:
+    first = left[0]
     if not first.leader:
         holders = [broker for broker in (*first.target, *first.removing) if broker not in first.adding]
         why = f"has no leader; its records are on {brokers_text(holders)}, one of which must be started"
-    why += await disk_trouble(
-        cluster, {broker for each in left for broker in each.move.target if broker not in each.move.isr}
-    )
+    elif awaited := awaited_by([first]):
+        why = await catch_up.explain(awaited)
+    else:
+        why = "is copied, but the coordinator has not completed its move"
+    why += await disk_trouble(cluster, {each.broker for each in awaited_by(left)})
     return (
         f"nothing was copied for {stall_timeout_s:.0f} s, with {counted(len(left), 'partition')} "
         f"still being moved: {first.topic_partition} {why}. The moves continue; `streamctl "

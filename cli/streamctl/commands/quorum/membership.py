@@ -8,9 +8,10 @@ from collections.abc import Awaitable, Callable
 from streamctl.cluster import Cluster
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.quorum import member_state
-from streamctl.stalls import Stall
 from streamctl.text import counted
 from streamkeep_common.errors import InvalidQuorumChangeError
+from streamkeep_common.progress import ProgressDeadline
+from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse, MemberStatus
 
 POLL_S = 0.1
@@ -72,16 +73,15 @@ async def wait_until_voter(
 
     Raises CommandError if it makes no progress for `stall_timeout_s`.
     """
-    stall = Stall(stall_timeout_s)
-    last_index = 0
+    deadline = ProgressDeadline(stall_timeout_s, RealClock())
     while True:
         quorum = await cluster.quorum()
         member = _member(quorum, number)
         if member is not None and member.voter:
             return quorum
         if member is not None:
-            last_index = max(last_index, member.last_index)
-        if stall.is_over(last_index):
+            deadline.observe(number, member.last_index)
+        if deadline.has_passed:
             raise CommandError(_not_yet(number, member, stall_timeout_s), ExitCode.UNAVAILABLE)
         await asyncio.sleep(POLL_S)
 

@@ -15,13 +15,13 @@ from streamctl.commands.rebalance.room import Key, Room
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.balance import target_replicas
 from streamctl.reports.table import Table
-from streamctl.stalls import Stall
 from streamctl.text import brokers_text, counted, size_text
 from streamctl.ui.output import note
 from streamkeep import StreamkeepError
 from streamkeep.admin.placement import reassignments_of
 from streamkeep_common.balance import Racks, Replicas, internal_replicas
 from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_proto.v1.broker_pb2 import LogDir
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, ReassignmentOutcome, TopicInfo
 
@@ -153,10 +153,10 @@ def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int],
 
 async def propose_rebalance(cluster: Cluster) -> Proposal:
     """Plan a rebalance as soon as the coordinator has placed the internal topics, or after UPKEEP_S."""
-    stall, proposal = Stall(UPKEEP_S), await propose(cluster)
+    deadline, proposal = ProgressDeadline(UPKEEP_S, cluster.client.clock), await propose(cluster)
     if proposal.is_premature:
         note("Waiting for the cluster to extend its internal topics to the new brokers.")
-    while proposal.is_premature and not stall.is_over():
+    while proposal.is_premature and not deadline.has_passed:
         await asyncio.sleep(1)
         proposal = await propose(cluster)
     return proposal

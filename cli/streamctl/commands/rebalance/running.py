@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.commands.partition.planned import PlannedMove
 from streamctl.commands.rebalance.schedule import Schedule
 from streamctl.errors import CommandError, ExitCode, exit_code_for
 from streamctl.reports.balance import target_replicas
-from streamctl.reports.moves import disk_trouble, moves_in_progress
+from streamctl.reports.catch_up import MEASURE_S, Awaited, CatchUp
+from streamctl.reports.moves import disk_trouble
 from streamctl.text import counted
-from streamctl.ui.progress import progress_bar
+from streamctl.ui.progress import show_progress
 from streamkeep import StreamkeepError
 from streamkeep_common.errors import (
     InvalidReplicaAssignmentError,
@@ -21,6 +22,7 @@ from streamkeep_common.errors import (
     from_proto,
 )
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, MOVE_RATE_FEATURE_LEVEL
+from streamkeep_common.progress import OnProgress, ProgressDeadline
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -35,15 +37,13 @@ LONGEST_PAUSE_S = 5.0
 PAUSE_RATIO = 3
 """The pause after a poll is this many times as long as the poll took, which spares a large cluster."""
 
-MEASURE_S = 2.0
-"""How often the brokers are asked how much is left to copy, while no move ends."""
-
 
 async def carry_out(cluster: Cluster, proposal: Proposal, pace: Pace, *, stall_timeout_s: float) -> None:
     """Make the moves of a plan, and wait for them. Raises CommandError as `Run.until_done` does."""
     schedule = Schedule(proposal.moves, proposal.begun, at_once=pace.at_once, rate_bytes=pace.rate_bytes)
-    with progress_bar("partitions moved", schedule.left) as advance:
-        await _run_of(cluster, proposal, pace, schedule).until_done(advance, stall_timeout_s=stall_timeout_s)
+    run = _run_of(cluster, proposal, pace, schedule)
+    with show_progress(f"moving {counted(schedule.left, 'partition')}") as report:
+        await run.until_done(report, stall_timeout_s=stall_timeout_s)
 
 
 async def start_all(cluster: Cluster, proposal: Proposal, pace: Pace) -> list[PlannedMove]:
@@ -87,33 +87,49 @@ class Run:
         self._limits_copies = limits_copies
         self._partitions: dict[Key, PartitionInfo] = {}
         self._now_s = asyncio.get_running_loop().time
-        self._progress_s = self._measured_s = self._now_s()
-        self._least_left_bytes = float("inf")
+        self._live: set[int] = set()
 
-    async def until_done(self, advance: Callable[[int], None], *, stall_timeout_s: float) -> None:
+    async def until_done(self, on_progress: OnProgress, *, stall_timeout_s: float) -> None:
         """Raises CommandError if nothing moves for `stall_timeout_s`, or if someone else changes a move."""
+        deadline = ProgressDeadline(stall_timeout_s, self._cluster.client.clock)
+        catch_up, measured_s = CatchUp(self._cluster, deadline), self._now_s()
+        catch_up.report(on_progress, self._schedule.planned_bytes())
         while left := self._schedule.left:
             began_s, failure = self._now_s(), None
             try:
                 await self._poll()
+                pause_s = min(max(POLL_S, PAUSE_RATIO * (self._now_s() - began_s)), LONGEST_PAUSE_S)
+                if self._now_s() - measured_s >= MEASURE_S or deadline.has_passed:
+                    await catch_up.measure(self._awaited())
+                    catch_up.report(on_progress, self._schedule.planned_bytes())
+                    measured_s = self._now_s()
             except StreamkeepError as error:
                 if not error.retriable:
                     raise
-                failure = str(error)
-            advance(left - self._schedule.left)
+                failure, pause_s = str(error), POLL_S
             if self._schedule.left < left or (self._schedule.is_paced and not failure):
-                self._progress_s = self._measured_s = self._now_s()
-                self._least_left_bytes = float("inf")
-            elif self._now_s() - self._progress_s > stall_timeout_s:
+                deadline.advance()
+            elif deadline.has_passed:
                 raise CommandError(
                     f"nothing was moved for {stall_timeout_s:.0f} s, with {counted(left, 'move')} left: "
-                    f"{failure or await self._why_stalled()}",
+                    f"{failure or await self._why_stalled(catch_up)}",
                     ExitCode.UNAVAILABLE,
                 )
-            await asyncio.sleep(min(max(POLL_S, PAUSE_RATIO * (self._now_s() - began_s)), LONGEST_PAUSE_S))
+            await asyncio.sleep(pause_s)
 
-    async def _why_stalled(self) -> str:
+    def _awaited(self) -> list[Awaited]:
+        """Return the replicas that hold up a move, without those that only wait for their turn to start."""
+        return [
+            each
+            for each in self._schedule.awaited(self._partitions)
+            if each.broker in self._partitions[each.partition].replicas or each.broker not in self._live
+        ]
+
+    async def _why_stalled(self, catch_up: CatchUp) -> str:
         disks = await disk_trouble(self._cluster, self._schedule.awaited_brokers(self._partitions))
+        if (awaited := self._awaited()) and awaited[0].leader:
+            topic, number = awaited[0].partition
+            return f"{topic}:{number} {await catch_up.explain(awaited)}{disks}"
         return self._schedule.why_stalled(self._partitions) + disks
 
     async def refresh(self) -> tuple[list[Key], set[int]]:
@@ -142,15 +158,13 @@ class Run:
 
     async def _poll(self) -> None:
         admin, schedule = self._cluster.admin, self._schedule
-        ended, live = await self.refresh()
-        await self._start(schedule.choose(self._partitions, live, self._now_s()))
+        ended, self._live = await self.refresh()
+        await self._start(schedule.choose(self._partitions, self._live, self._now_s()))
         # An election that fails is repeated by the coordinator's own balancing of leaders.
         if unled := [
             key for key in ended if self._partitions[key].leader != self._partitions[key].replicas[0]
         ]:
             await admin.elect_leaders(unled)
-        if schedule.moving and self._now_s() - self._measured_s >= MEASURE_S:
-            await self._measure()
 
     async def _start(self, moves: Sequence[Move]) -> None:
         try:
@@ -185,14 +199,6 @@ class Run:
                 f"{move.key[0]}:{move.key[1]} cannot be moved: {error}", exit_code_for([error])
             )
         self._schedule.put_back(move, error.message)
-
-    async def _measure(self) -> None:
-        """Count it as progress if less is left to copy than ever. Keeping up with writes is not enough."""
-        moves = await moves_in_progress(self._cluster, sorted({topic for topic, _ in self._schedule.moving}))
-        left_bytes = sum(each.total_bytes - each.copied_bytes for each in moves)
-        self._measured_s = self._now_s()
-        if left_bytes < self._least_left_bytes:
-            self._least_left_bytes, self._progress_s = left_bytes, self._now_s()
 
 
 def _by_rate(rates: Mapping[Key, int]) -> dict[int, list[Key]]:

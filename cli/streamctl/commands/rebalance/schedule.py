@@ -13,6 +13,7 @@ from streamctl.commands.rebalance.planner import Move
 from streamctl.commands.rebalance.room import Key
 from streamctl.errors import CommandError
 from streamctl.reports.balance import target_replicas
+from streamctl.reports.catch_up import Awaited
 from streamctl.text import brokers_text
 from streamkeep_common.balance import Replicas
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
@@ -152,25 +153,34 @@ class Schedule:
         missing = [each for each in needed if each not in (live if each in move.copies else found.isr)]
         return f"{name} is waiting for {brokers_text(missing)}" if missing else ""
 
+    def planned_bytes(self) -> dict[Key, int]:
+        """Return how much each move that has not ended was planned to copy."""
+        moves = (*(move for move, _ in self._running.values()), *self._waiting)
+        return {each.key: each.copied_bytes for each in moves}
+
     def awaited_brokers(self, partitions: Mapping[Key, PartitionInfo]) -> set[int]:
         """Return the brokers that must get in sync for the moves in progress and the next ones to end."""
+        return {each.broker for each in self.awaited(partitions)}
+
+    def awaited(self, partitions: Mapping[Key, PartitionInfo]) -> list[Awaited]:
+        """Return the replicas that must get in sync: for the moves in progress, and then the next ones."""
         moves = [*(move for move, _ in self._running.values()), *islice(self._waiting, LOOK_AHEAD)]
-        targets = self._inherited | {each.key: each.target for each in moves}
-        return {
-            broker
-            for key, target in targets.items()
-            for broker in target
-            if key in partitions and broker not in partitions[key].isr
-        }
+        targets = [*self._inherited.items(), *((each.key, each.target) for each in moves)]
+        return list(
+            dict.fromkeys(
+                Awaited(key, broker, partitions[key].leader)
+                for key, target in targets
+                for broker in target
+                if key in partitions and broker not in partitions[key].isr
+            )
+        )
 
     def why_stalled(self, partitions: Mapping[Key, PartitionInfo]) -> str:
         """Say what one of the remaining moves is waiting for."""
         for key in self.moving:
             found = partitions.get(key)
             if found and (behind := [each for each in target_replicas(found) if each not in found.isr]):
-                why = (
-                    f"is waiting for {brokers_text(behind)} to catch up" if found.leader else "has no leader"
-                )
+                why = f"is waiting for {brokers_text(behind)}" if found.leader else "has no leader"
                 return f"{key[0]}:{key[1]} {why}"
         return self._obstacle or "the cluster has not completed the moves"
 

@@ -35,7 +35,7 @@ Reader = Callable[[Show], tuple[Contents, list[str]]]
 def export_schemas(invocation: Invocation, registry: RegistryAdmin, *, file: Path) -> None:
     if file.exists() and not file.is_file():
         raise CommandError(f"{file} is not a regular file", ExitCode.USAGE)
-    with status_line() as show:
+    with status_line(is_logged=True) as show:
         contents, problems = read_source(registry, show, with_settings=True)
     if problems:
         raise CommandError("\n  ".join(map(escape_line, ["nothing was written:", *problems[:_MAX_LISTED]])))
@@ -68,7 +68,7 @@ def import_schemas(
 ) -> None:
     with_settings = not skip_settings
     read = _reader(invocation, source, access, target, with_settings=with_settings)
-    with status_line() as show:
+    with status_line(is_logged=True) as show:
         wanted, unread = read(show)
         before, conflicts = read_contents(target, show, with_settings=True)
         conflicts += [*contradictions(wanted.versions), *version_conflicts(wanted, before)]
@@ -91,7 +91,7 @@ def import_schemas(
         )
         return
     confirm_change(invocation, f"Make {counted(len(steps), 'change')} to {target.url}?", yes=yes)
-    with status_line() as show:
+    with status_line(is_logged=True) as show:
         refused, warnings = apply(changes, before, target, show)
         latest, after, problems = _compare(read, target, show, with_settings=with_settings)
     if changes.additions:

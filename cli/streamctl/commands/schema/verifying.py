@@ -109,7 +109,7 @@ async def _read(
         spans = await find_spans(consumer, partitions, wanted, until_end=True, stall_timeout_s=timeout_s)
         await consumer.assign(spans.starts)
         async with aclosing(consumer.batches(until=spans.stops)) as batches:
-            with status_line() as show:
+            with status_line(is_logged=True) as show:
                 while (batch := await next_batch(consumer, batches, timeout_s)) is not None:
                     try:
                         with raising_on_signals():

@@ -6,16 +6,16 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from streamctl.commands.partition.moves import POLL_S, pause_after_poll
+from streamctl.commands.partition.moves import POLL_S, awaited_by, pause_after_poll
 from streamctl.commands.partition.planned import all_outcomes, check_plan, planned
 from streamctl.commands.rebalance.proposal import Proposal, propose
 from streamctl.commands.rebalance.running import carry_out
 from streamctl.commands.rebalance.schedule import MoveTakenOverError
 from streamctl.errors import CommandError, ExitCode
-from streamctl.reports.moves import moves_in_progress
-from streamctl.stalls import Stall
+from streamctl.reports.catch_up import CatchUp
 from streamctl.text import counted
 from streamctl.ui.output import note
+from streamkeep_common.progress import ProgressDeadline
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -41,21 +41,22 @@ async def until_drained(
     Raises CommandError if a replica has no destination or no room, or if nothing moves for `stall_timeout_s`.
     Moves that have started continue.
     """
-    stall = Stall(stall_timeout_s)
+    deadline = ProgressDeadline(stall_timeout_s, cluster.client.clock)
+    catch_up = CatchUp(cluster, deadline)
     try:
         while True:
-            began_s = asyncio.get_running_loop().time()
             with suppress(MoveTakenOverError):
                 await carry_out(cluster, proposal, pace, stall_timeout_s=stall_timeout_s)
+            began_s = asyncio.get_running_loop().time()
             broker = await find_broker(cluster, broker_id)
             if not broker.replicas:
                 return
             if not broker.draining:
                 raise CommandError(f"the drain has stopped, because broker {broker_id} was undrained")
             await start_hidden_moves(cluster, broker_id, proposal)
-            if stall.is_over(
-                broker.replicas, sum(it.copied_bytes for it in await moves_in_progress(cluster))
-            ):
+            await catch_up.measure(awaited_by(await cluster.admin.list_reassignments()))
+            deadline.observe("replicas", -broker.replicas)
+            if deadline.has_passed:
                 raise CommandError(
                     f"broker {broker_id} still has {counted(broker.replicas, 'replica')}, and nothing was "
                     f"moved for {stall_timeout_s:.0f} s; `streamctl partition reassignments` shows the moves "
@@ -86,9 +87,9 @@ async def until_fenced(cluster: Cluster, broker_id: int, *, timeout_s: float) ->
 
     Raises CommandError after `timeout_s`.
     """
-    stall = Stall(timeout_s)
+    deadline = ProgressDeadline(timeout_s, cluster.client.clock)
     while not (await find_broker(cluster, broker_id)).fenced:
-        if stall.is_over():
+        if deadline.has_passed:
             raise CommandError(
                 f"broker {broker_id} is empty but still running after {timeout_s:.0f} s; stop it, "
                 "and run this command again to remove it",

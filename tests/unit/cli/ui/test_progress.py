@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from streamctl.ui.progress import bytes_bar, show_progress
+from streamctl.ui.progress import bytes_bar, show_progress, status_line
 
 _ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
@@ -51,3 +51,13 @@ def test_a_pipe_gets_an_occasional_line(monkeypatch, capsys, *, unit, step, tota
             report(second * step, total)
     out, err = capsys.readouterr()
     assert (out, err.splitlines()[0], len(err.splitlines())) == ("", first, 3)
+
+
+@pytest.mark.parametrize(("is_logged", "expected"), [(True, "at 10\nat 40\n"), (False, "")])
+def test_a_status_line_reaches_a_pipe_only_if_it_is_logged(monkeypatch, capsys, is_logged, expected):
+    second = 0
+    monkeypatch.setattr("streamctl.ui.progress.monotonic", lambda: second)
+    with status_line(is_logged=is_logged) as show:
+        for second in range(60):
+            show(f"at {second}")
+    assert capsys.readouterr() == ("", expected)
