@@ -16,7 +16,7 @@ from streamctl.reports.tier import read_tier, tier_problems
 from streamctl.reports.topics import partition_state, required_isr_of
 from streamctl.reports.unseen import unseen_problems
 from streamctl.reports.workloads import workload_problems
-from streamctl.text import counted
+from streamctl.text import counted, size_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep_common.mirroring import is_being_restored
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirReplica, LogDirState
@@ -154,10 +154,18 @@ def _of_brokers(found: ClusterState) -> Iterator[Problem]:
                 yield Problem("log-dir", f"{number}:{each.path}", _damage_problem(damaged))
             if each.orphaned_logs:
                 yield Lasting("log-dir", f"{number}:{each.path}", _orphans_problem(each.orphaned_logs))
+            if behind := [replica for replica in each.replicas if replica.compaction_backlog_bytes]:
+                yield Notice("log-dir", f"{number}:{each.path}", _backlog_problem(behind))
 
 
 def _listed(partitions: Sequence[str]) -> str:
     return ", ".join(partitions[:LOGS_NAMED]) + (", ..." if len(partitions) > LOGS_NAMED else "")
+
+
+def _backlog_problem(behind: Sequence[LogDirReplica]) -> str:
+    ordered = sorted(behind, key=lambda each: -each.compaction_backlog_bytes)
+    size = size_text(sum(each.compaction_backlog_bytes for each in ordered))
+    return f"compaction is {size} behind in {_listed([f'{each.topic}:{each.partition}' for each in ordered])}"
 
 
 def _damage_problem(damaged: Sequence[LogDirReplica]) -> str:

@@ -46,6 +46,7 @@ BAD: dict[str, dict[str, str]] = {
         f"streamkeep_log_dir_total_bytes{{{DISK}}}": "1000",
     },
     "StreamkeepDamagedLogs": {f"streamkeep_damaged_logs{{{LABELS}}}": "1"},
+    "StreamkeepCompactionBehind": {f"streamkeep_compaction_backlog_bytes{{{LABELS}}}": "1"},
     "StreamkeepOrphanedLogs": {f"streamkeep_orphaned_logs{{{LABELS}}}": "1"},
     "StreamkeepDiskFailed": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="offline"}}': "1"},
     "StreamkeepDiskStalled": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="stalled"}}': "1"},

@@ -126,6 +126,10 @@ groups:
     expr: streamkeep_orphaned_logs > 0
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.instance }} keeps logs that the recovered cluster does not know"}
+  - alert: StreamkeepCompactionBehind
+    expr: streamkeep_compaction_backlog_bytes > 0
+    labels: {severity: warning}
+    annotations: {summary: "compaction on {{ $labels.instance }} does not keep up, so its logs are growing"}
   - alert: StreamkeepDamagedLogs
     expr: streamkeep_damaged_logs > 0
     for: 1m
