@@ -282,6 +282,7 @@ async def _restore_access(
 ) -> None:
     """Add the ACLs, and the quotas of those who have none. A dry run checks that this is allowed."""
     acls, quotas = [acl_from_record(each) for each in backup.stored.acls], backup.stored.quotas
+    acls.sort(key=lambda each: not each.deny)  # An interruption must not leave out a deny rule.
     for start in range(0, len(acls), ACLS_AT_A_TIME):
         new = await admin.add_acls(acls[start : start + ACLS_AT_A_TIME], validate_only=dry_run)
         report.details += (findings.ACL_ADDED(item=each) for each in new if dry_run)

@@ -21,7 +21,9 @@ from streamkeep_common.authorization.terms import (
     DELETE,
     DESCRIBE,
     DESCRIBE_CONFIGS,
+    GROUP_PREFIX,
     MAX_RESOURCE_NAME,
+    OPERATIONS,
     READ,
     TOPIC,
     WILDCARD,
@@ -152,6 +154,21 @@ class _Index:
         for length in self._prefix_lengths:
             yield from self._prefixed.get((resource_type, name[:length]), ())
         yield from self._literal.get((resource_type, WILDCARD), ())
+
+
+def may_overlap(one: Acl, other: Acl) -> bool:
+    """Return whether some request could match both rules, hosts aside. Any user may be in a group."""
+    users = {each.principal for each in (one, other) if not each.principal.startswith(GROUP_PREFIX)}
+    return (
+        one.resource_type == other.resource_type
+        and len(users - {ANY_PRINCIPAL}) <= 1
+        and (covers_name(one, other.name) or covers_name(other, one.name))
+        and any(_covers(one, each) and _covers(other, each) for each in OPERATIONS[one.resource_type])
+    )
+
+
+def covers_name(acl: Acl, name: str) -> bool:
+    return name.startswith(acl.name) if acl.prefix else acl.name in (name, WILDCARD)
 
 
 def _covers(acl: Acl, operation: str) -> bool:

@@ -36,8 +36,6 @@ from streamkeep_common.settings.listeners import ListenerSettings
 
 MAX_PENDING: Final = 2_048
 """The maximum number of unauthenticated connections per listener."""
-MAX_AUTHORIZATION: Final = 16_000
-"""The longest `authorization` header. gRPC would carry more, but the record port's first frame would not."""
 
 
 class SecuredListener:
@@ -122,10 +120,6 @@ class SecuredListener:
 
     async def _admit(self, path: str, info: CallInfo) -> tuple[CallInfo, Identity]:
         with self._refusing(path, info, _attempted_mechanism(info)):
-            if len(info.headers.authorization) > MAX_AUTHORIZATION:
-                raise RefusedError(
-                    f"the token exceeds {MAX_AUTHORIZATION} characters: let its provider list fewer groups"
-                )
             identity = await self._authenticator.identify(info)
         self._revocations.renew(identity, info.headers.renewal_id)
         info = server_calls.authenticated(info, identity, self._settings)

@@ -87,6 +87,7 @@ def acl() -> None:
 def list_(invocation: Invocation, /, *, principal: str | None, **resources: Any) -> None:
     """List all rules, or those that apply to a principal or to resources, wildcards and prefixes included."""
     from streamctl.connection import ask
+    from streamkeep_common.authorization.authorizer import covers_name
     from streamkeep_common.authorization.validation import check_principal
 
     names = _names(**resources)
@@ -97,7 +98,7 @@ def list_(invocation: Invocation, /, *, principal: str | None, **resources: Any)
     if principal is not None:
         rules = [each for each in rules if each.principal in (principal, "User:*")]
     if any(names.values()):
-        rules = [each for each in rules if any(_covers(each, name) for name in names[each.resource_type])]
+        rules = [each for each in rules if any(covers_name(each, name) for name in names[each.resource_type])]
     _show(invocation, rules)
 
 
@@ -286,10 +287,6 @@ async def _remove_all(admin: Admin, rules: Sequence[Acl], *, dry_run: bool) -> N
     ordered = sorted(rules, key=lambda each: each.deny)
     for start in range(0, len(ordered), _RULES_PER_REQUEST):
         await admin.remove_acls(ordered[start : start + _RULES_PER_REQUEST], validate_only=dry_run)
-
-
-def _covers(rule: Acl, name: str) -> bool:
-    return name.startswith(rule.name) if rule.prefix else rule.name in (name, "*")
 
 
 def _show(invocation: Invocation, rules: Sequence[Acl]) -> None:

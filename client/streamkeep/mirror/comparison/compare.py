@@ -11,7 +11,13 @@ from streamkeep.mirror.comparison.stored import stored_findings
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.points import first_offsets, left_out, partitions_of, voided_partitions
 from streamkeep.mirror.progress.state import LinkState
-from streamkeep_common.authorization.terms import ANY_PRINCIPAL, CLUSTER, TRANSACTIONAL_ID, USER_PREFIX
+from streamkeep_common.authorization.terms import (
+    ANY_PRINCIPAL,
+    CLUSTER,
+    GROUP_PREFIX,
+    TRANSACTIONAL_ID,
+    USER_PREFIX,
+)
 from streamkeep_common.findings import Finding
 from streamkeep_common.image.access import acl_from_record
 from streamkeep_common.mirroring import MIRROR_STATES
@@ -229,7 +235,9 @@ def _of_access(state: LinkState, facts: Facts) -> Iterator[Finding]:
         changes.update(*planning.acl_changes(config, theirs, ours, added, promoted))
     # Nothing ties a transactional id or the cluster to a topic, except a principal that has rules for both.
     concerned = {each.principal for each in theirs}
-    concerned |= {each.principal for each in source.acls} if ANY_PRINCIPAL in concerned else {ANY_PRINCIPAL}
+    everyone = {each.principal for each in source.acls}
+    shared = {ANY_PRINCIPAL, *(each for each in everyone if each.startswith(GROUP_PREFIX))}
+    concerned |= everyone if shared & concerned else shared  # Any user may be in any group.
     theirs |= {
         each
         for each in source.acls
@@ -240,7 +248,7 @@ def _of_access(state: LinkState, facts: Facts) -> Iterator[Finding]:
     for each in sorted(ours - theirs):
         yield (codes.ACL_DIFFERS if each in changes else codes.ACL_EXTRA)(item=each)
     concerned |= {each.principal for each in destination.acls}
-    unrelated = {each.principal for each in source.acls} - concerned
+    unrelated = everyone - concerned
     for user in sorted(set(source.users).difference(destination.users)):
         if USER_PREFIX + user not in unrelated:
             yield codes.USER_MISSING(item=user)
