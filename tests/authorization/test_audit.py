@@ -6,7 +6,13 @@ import pytest
 from streamkeep import Acl, Admin
 from streamkeep.errors import InvalidSettingError, TopicExistsError
 from streamkeep_common import methods
-from streamkeep_common.access.audit import MAX_ANONYMOUS_HOSTS, REFUSALS_PER_S, AuditLog
+from streamkeep_common.access.audit import (
+    MAX_ANONYMOUS_HOSTS,
+    MAX_TRAIL_SOURCES,
+    REFUSALS_PER_S,
+    TRAIL_EVENTS_PER_S,
+    AuditLog,
+)
 from streamkeep_common.seams import CallInfo
 from tests.authorization.world import AUDIT_LOG, COORDINATOR, simulated
 from tests.support.clock import ManualClock
@@ -95,3 +101,46 @@ async def test_strangers_on_many_hosts_cannot_flood_the_log_or_hide_a_principal(
     *strangers, ann, summary = (record.audit for record in caplog.records)
     assert len(strangers) == MAX_ANONYMOUS_HOSTS + REFUSALS_PER_S
     assert (ann["principal"], summary["host"], summary["count"]) == ("User:ann", "*", 1_000 - len(strangers))
+
+
+async def reset_and_commit(world):
+    await world.fill("orders")
+    await world.admin.alter_group_offsets("g", {("orders", 0): 1}, validate_only=True)
+    await world.admin.alter_group_offsets("g", {("orders", 0): 0})
+    consumer = await world.consumer("admin", group="g")
+    await consumer.subscribe("orders")
+    await consumer.next_batches()
+    await consumer.commit()
+    return await world.audited(world.brokers[1], "offset-reset")
+
+
+@simulated(audit_offset_resets="on", authorizer="off")
+async def test_a_reset_is_audited_but_neither_a_dry_run_nor_a_consumers_commit(world):
+    (event,) = await reset_and_commit(world)
+    wanted = {"principal": "User:admin", "group": "g", "offsets": {"orders": {"0": 0}}, "outcome": "ok"}
+    assert wanted.items() <= event.items()
+
+
+@simulated()
+async def test_resets_are_not_audited_by_default(world):
+    assert await reset_and_commit(world) == []
+
+
+async def test_a_flood_of_logins_is_bounded_and_counted_and_hides_no_refusal(caplog):
+    caplog.set_level("INFO")
+    log, ann = (
+        AuditLog("broker 1", ManualClock(), lambda _kind: None),
+        CallInfo("::1:1", principal="User:ann"),
+    )
+    for number in range(1_000):
+        log.login(ann, "")
+        log.login(CallInfo("::1:1", principal=f"User:{number}"), "")
+    log.refusal("authorization", ann, "", {"rule": "no rule"})
+    await log.close()
+    *logins, refusal, own, others = (record.audit for record in caplog.records)
+    assert (
+        len(logins)
+        == MAX_TRAIL_SOURCES - 1 + 2 * TRAIL_EVENTS_PER_S
+        == 2_000 - own["count"] - others["count"]
+    )
+    assert (refusal["kind"], own["of"], others["principal"]) == ("authorization", "login", "*")

@@ -50,6 +50,19 @@ def decisions():
     print(f"check of a produced batch: {microseconds(permits.check, [(bytes(16), 1, '')] * 200_000):.2f} µs")
 
 
+def decisions_by_group():
+    """Each group has 50 rules. The two callers take turns, because the machine's speed drifts."""
+    groups = frozenset(f"Group:oidc:team-{each}" for each in range(200))
+    rules = {group: [each._replace(principal=group) for each in ACLS[:50]] for group in groups}
+    decide = Authorizer({ANONYMOUS: ACLS, **rules}).decide
+    alone = [(ANONYMOUS, "127.0.0.1", "write", "topic", f"bench-{each}") for each in range(500)]
+    member = [("User:oidc:ann", *each[1:], groups) for each in alone]
+    print(f"first decision with 200 groups that all have rules: {microseconds(decide, member):.0f} µs")
+    taken = [(microseconds(decide, alone * 10), microseconds(decide, member * 10)) for _ in range(51)]
+    without, with_groups = map(median, zip(*taken, strict=True))
+    print(f"later decisions with 200 groups: {with_groups:.2f} µs, {with_groups / without:.2f}x (target: 2x)")
+
+
 class Workload:
     async def start(self, bootstrap, stack):
         async with Admin(bootstrap) as admin:
@@ -86,6 +99,7 @@ async def compare(*bootstraps):
 def main():
     logging.getLogger("streamkeep").setLevel(logging.ERROR)  # Only the broker enforces, of which Admin warns.
     decisions()
+    decisions_by_group()
     with (
         Cluster(processes=True, broker_settings=SERVERS) as without,
         Cluster(processes=True, broker_settings=SERVERS | {"authorizer": "acl"}) as enforcing,

@@ -56,10 +56,11 @@ class SecuredCluster:
 
 
 @contextmanager
-def secured_cluster(folder):
+def secured_cluster(folder, **settings):
     provider, audit_log = Provider(folder), folder / "audit.jsonl"
     address, plaintext_address, metrics_address = (reserve_address() for _ in range(3))
     common = {**provider.settings, "authentication": "certificate,scram,oidc", "oidc_clock_skew_ms": "0"}
+    common |= settings
     own = {
         "audit_log": str(audit_log),
         "metrics_listen": metrics_address,
