@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.text import counted, size_text
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep_common.limits import MIB
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -25,13 +26,19 @@ STEADY_GAINS = 4
 QUIET_S = 5.0
 """A replica that has received nothing for this long is no longer said to be copying."""
 
+BATCH_BYTES = MIB
+"""The largest batch by default. After sending one, a leader pauses as long as the move's rate requires."""
+
 
 class Awaited(NamedTuple):
-    """A replica that must get in sync. `leader` is 0 if its partition has none."""
+    """A replica that must get in sync. `leader` is 0 if its partition has none, and `rate_bytes` if no
+    move limits its copy.
+    """
 
     partition: tuple[str, int]
     broker: int
     leader: int
+    rate_bytes: int = 0
 
 
 @dataclass(slots=True)
@@ -102,6 +109,13 @@ class CatchUp:
         copy.take(own, leader, self._now_s())
         self._deadline.observe((awaited, "end"), min(copy.end, copy.first_leader_end))
         self._deadline.observe((awaited, "lag"), -copy.lag)
+        paid_bytes = (self._now_s() - copy.stepped_s) * awaited.rate_bytes
+        if (
+            awaited.rate_bytes
+            and copy.end < copy.first_leader_end
+            and paid_bytes < min(own.size_bytes, BATCH_BYTES)
+        ):
+            self._deadline.advance()
         if copy.gains >= STEADY_GAINS:  # After a burst of writes, the lag is far from its lowest.
             self._deadline.observe((awaited, "gain"), copy.stepped_s)
 

@@ -79,6 +79,15 @@ def test_staggered_moves_that_each_outlast_the_timeout_finish_and_show_their_pro
     assert all("of 60.0 MiB" in each and "iB/s" in each and each.endswith("left") for each in lines)
 
 
+def test_the_pause_that_a_low_rate_requires_after_a_batch_is_not_a_stall():
+    async def story(simulation):
+        async with scene(simulation, 20) as it:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(it.drain(len(it.value) // (2 * STALL_S)), 3 * STALL_S)
+
+    run_simulation(1, story)
+
+
 @waits
 def test_a_burst_of_writes_is_not_a_stall(wait):
     async def story(simulation):

@@ -70,7 +70,7 @@ async def until_moved(
 def awaited_by(moves: Iterable[Reassignment]) -> list[Awaited]:
     """Return the replicas that must get in sync for these moves to end."""
     return [
-        Awaited(it.topic_partition, each, it.leader)
+        Awaited(it.topic_partition, each, it.leader, it.rate_bytes)
         for it in moves
         for each in it.target
         if each not in it.isr

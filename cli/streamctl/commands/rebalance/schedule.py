@@ -168,7 +168,7 @@ class Schedule:
         targets = [*self._inherited.items(), *((each.key, each.target) for each in moves)]
         return list(
             dict.fromkeys(
-                Awaited(key, broker, partitions[key].leader)
+                Awaited(key, broker, partitions[key].leader, partitions[key].move_rate_bytes)
                 for key, target in targets
                 for broker in target
                 if key in partitions and broker not in partitions[key].isr
