@@ -163,6 +163,7 @@ class Session:
                 self._use_aliases(set())
                 result = self._start(has_rows=has_rows, as_json=as_json)
                 self._warn_of_text()
+                self._warn_of_aliases()
                 if result is not None:
                     yield result
 
@@ -216,6 +217,17 @@ class Session:
                 return None
             result = self._result(relation, as_json=as_json)
             return replace(result, chunks=_started(result.chunks))
+
+    def _warn_of_aliases(self) -> None:
+        """A subquery takes a name that its own table lacks from the outer query, without an error."""
+        for topic, table in self._in_views.items():
+            for old, new in aliases_of(table).items():
+                has_old, has_new = (re.search(_word(it), self._statement, re.IGNORECASE) for it in (old, new))
+                if has_old and not has_new and old not in self._aliases:
+                    self._warnings.append(
+                        f"In this query, {excerpt(old)} is not the field of topic {topic}, which is now "
+                        f"named {excerpt(new)}."
+                    )
 
     def _warn_of_text(self) -> None:
         # Another connection, because a statement on this one would end a result that has not been read.

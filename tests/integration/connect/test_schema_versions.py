@@ -1,10 +1,11 @@
 """Registering a newer schema neither stops a SQL sink nor empties a column, and gets past no transform."""
 
 import asyncio
+import json
 
 import pytest
 
-from streamkeep.connect import testing
+from streamkeep.connect import Record, testing
 from streamkeep.serializers.registry import RegistrySerializer
 from tests.connectors.sql.delivery import SqliteFile
 from tests.integration.connect.test_schemas import registry, sink, verified
@@ -24,7 +25,8 @@ MASK = {"type": "mask", "fields": ["cents"], "replacement": 0}
 def written(cluster, sink, tmp_path):
     def written(records, columns, transform=(), *, verifies=False, **config):
         database = SqliteFile(tmp_path / "copy.db")
-        database.sql(f"create table sales (id integer primary key, {columns})")
+        if columns:
+            database.sql(f"create table sales (id integer primary key, {columns})")
         definition = asyncio.run(sink("sql", records, url=database.url, table="sales", **config))
         asyncio.run(testing.run_once(cluster.bootstrap, definition | {"transform": list(transform)}))
         assert not verifies or "No differences" in verified(cluster, definition, tmp_path).err
@@ -61,6 +63,23 @@ def test_an_older_record_fills_the_columns_of_any_version(registry, written, col
 def test_a_field_that_the_writer_has_set_still_needs_a_column(registry, written, columns, rows):
     value = RegistrySerializer(registry.url, "sales", NEW).encode({"id": 1, "amount": 5, "shop": "web"})
     assert written([(b"1", value)], columns) == rows
+
+
+def scrub(given):
+    row = {name: each for name, each in json.loads(given.value).items() if name != "cents"}
+    return Record(given.topic, json.dumps(row).encode(), given.key)
+
+
+def test_a_field_that_a_custom_transform_removes_does_not_return_by_its_alias(registry, written, caplog):
+    value = RegistrySerializer(registry.url, "sales", OLD).encode(SALE)
+    registry.add("sales", NEW)
+    assert written([(b"1", value)], "cents integer, amount integer", [f"{__name__}:scrub"]) == [(1, None, 5)]
+    assert "put a `rename` transform before" in caplog.text
+
+
+def test_a_new_table_finds_its_key_in_an_event(registry, written):
+    value = RegistrySerializer(registry.url, "sales", EVENTS).encode(("shop.Refunded", SALE))
+    assert written([(None, value)], "", auto_create=True, key=["id"]) == [(1, 5)]
 
 
 def test_a_tombstone_deletes_its_row_after_the_keys_field_is_renamed(registry, written):

@@ -1,7 +1,9 @@
 """The headers of results: those that a step sets, and the column types that a new value must not inherit."""
 
 from dataclasses import dataclass
+from decimal import Decimal
 
+import msgspec
 import pytest
 
 from streamkeep.streams import App
@@ -114,7 +116,10 @@ class Sale:
     gross: str
 
 
+Inheriting = msgspec.defstruct("Inheriting", ["gross"], bases=(msgspec.defstruct("Base", ["net"]),))
 CHANGES = {
+    "inherited": lambda sales: sales.map(lambda it: Inheriting(it["net"], "0")),
+    "parsed": lambda sales: sales.map(lambda it: {"net": Decimal(it["net"])}),
     "replaced": lambda sales: sales.map(lambda it: it | {"gross": "11.005"}),
     "in place": lambda sales: sales.map(lambda it: it.update(gross="free") or it),
     "dropped": lambda sales: sales.map(lambda it: {"net": it["net"]}),

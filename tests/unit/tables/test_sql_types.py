@@ -477,11 +477,13 @@ def test_a_renamed_field_is_also_found_under_its_earlier_name(registry, session_
     values = [
         RegistrySerializer(registry.url, "renamed", it).encode({name: 5}) for name, it in versions.items()
     ]
-    _, query = session_of(values, **options)
+    session, query = session_of(values, **options)
     everything = query("from TOPIC")
     assert query("select sum(cents), sum(amount) from TOPIC") == query("select 10, 10")
     assert query("select t.CENTS from log.TOPIC t where _offset = 1") == query("select 5")
-    assert query("from TOPIC") == everything
+    assert query("from TOPIC") == everything and session.warnings() == []
+    shadowed = query("from (values (7)) p(cents) where cents in (select cents from TOPIC)")
+    assert ["now named 'amount'" in each for each in session.warnings()] == [True] * len(shadowed)
 
 
 @pytest.mark.parametrize(

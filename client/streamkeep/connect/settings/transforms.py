@@ -185,8 +185,16 @@ def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Re
     """
     records = [record]
     for transform in transforms:
-        records = [result for each in records for result in _as_records(transform(each.copy()))]
+        records = [result for each in records for result in _results(transform, each)]
     return records
+
+
+def _results(transform: Transform, record: Record) -> list[Record]:
+    results = _as_records(transform(record.copy()))
+    if not isinstance(record, DecodedRecord) or isinstance(transform, _RowTransform | Route):
+        return results
+    changes = record.value_changes.after_function()
+    return [DecodedRecord.of(each, record.key_changes, changes) for each in results]
 
 
 def _under_aliases(

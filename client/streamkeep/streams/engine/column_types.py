@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from functools import lru_cache
+from inspect import ismemberdescriptor
 from typing import Any
 
 from msgspec.structs import replace
@@ -52,11 +54,13 @@ def _headers(headers: Headers, typed: TypedFields, value: Any) -> Headers:
 def _field(value: Any, name: str) -> Any:
     if isinstance(value, (dict, Mapping)):
         return value.get(name, _MISSING)
-    has_field = name in getattr(value, "__dict__", ()) or name in getattr(value, "__slots__", ())
+    has_field = name in getattr(value, "__dict__", ()) or ismemberdescriptor(getattr(type(value), name, None))
     return getattr(value, name, _MISSING) if has_field else _MISSING
 
 
 def _is_same(was: Any, now: Any) -> bool:
+    if isinstance(now, Decimal) and isinstance(was, str):  # It is written as that text again.
+        return str(now) == was
     try:
         return was is now or identical(was, now)
     except (TypeError, ValueError):  # Arrays do not compare to one truth value.

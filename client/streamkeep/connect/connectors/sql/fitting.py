@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 
 import msgspec
 
-from streamkeep.connect.connectors.sql.rows import Entry, Fields, Table, split_fields
+from streamkeep.connect.connectors.sql.rows import Entry, Fields, Table, key_fields, split_fields
+from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import DecodedRecord, JsonKey, Record
 from streamkeep.datatypes.branches import BRANCH_FIELD
 from streamkeep.datatypes.field_changes import FieldChanges
@@ -40,6 +42,23 @@ def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:
     renamed = record.value_changes.written_as.items()
     earlier = {old: fields[new] for new, old in renamed if new in fields and _is_free(table, old, fields)}
     return entry._replace(fields=fields | earlier)
+
+
+def unfilled_columns(table: Table, entry: Entry, record: Record) -> Iterator[tuple[str, str]]:
+    """Yield each field, and its earlier name, whose column stays empty because of a user's transform."""
+    if isinstance(record, DecodedRecord) and (fields := entry.fields):
+        for name, aliases in record.value_changes.withheld.items():
+            yield from ((name, each) for each in aliases if name in fields and _is_free(table, each, fields))
+
+
+def for_new_table(key: tuple[str, ...], entry: Entry, record: Record, settings: Settings) -> Entry:
+    """Unwrap a union's record if only that can give a new table its key."""
+    if not (isinstance(record, DecodedRecord) and key and entry.fields):
+        return entry
+    if set(key) <= {*key_fields(entry.key, key, settings), *entry.fields}:
+        return entry
+    wrapper = record.value_changes.wrapper
+    return entry._replace(fields=_unwrapped(Table("", {}, key), entry.fields, wrapper, adds_columns=False))
 
 
 def _is_free(table: Table, name: str, fields: Fields) -> bool:

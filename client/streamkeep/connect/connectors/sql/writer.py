@@ -17,7 +17,12 @@ from sqlalchemy.dialects.postgresql import JSONB
 from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.dialect import Dialect
 from streamkeep.connect.connectors.sql.engine import create_engine, rejecting_bad_rows
-from streamkeep.connect.connectors.sql.fitting import fitted, with_written_names
+from streamkeep.connect.connectors.sql.fitting import (
+    fitted,
+    for_new_table,
+    unfilled_columns,
+    with_written_names,
+)
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -77,6 +82,7 @@ class Writer:
         self._topics: set[str] = set()
         self._rounded: set[tuple[str, str]] = set()
         """The tables and columns whose rounding has been reported."""
+        self._unfilled: set[tuple[str, str, str]] = set()
 
     def close(self) -> None:
         self._engine.dispose()
@@ -205,8 +211,8 @@ class Writer:
         }
         entries = [parse(index, record) for index, record in enumerate(records) if record.topic in topics]
         table = self._look_up_target(connection, name)
-        if table is not None and self._settings.schema_registry:
-            entries = self._fitted(self._keyed(table), entries, records)
+        if self._settings.schema_registry:
+            entries = self._fitted(name, table, entries, records)
         if self._settings.auto_create and self._extend(connection, name, table, entries, records):
             table = self._look_up_target(connection, name)
         if table is None:
@@ -222,8 +228,23 @@ class Writer:
         self._warn_of_rounding(table, entries)
         return table, runs
 
-    def _fitted(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> list[Entry]:
-        adds = self._settings.auto_create
+    def _fitted(
+        self, name: str, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
+    ) -> list[Entry]:
+        if table is None:
+            key = self._key(name, ())
+            return [for_new_table(key, each, records[each.position], self._settings) for each in entries]
+        table, adds = self._keyed(table), self._settings.auto_create
+        unfilled = {
+            (name, *it) for each in entries for it in unfilled_columns(table, each, records[each.position])
+        }
+        for names in sorted(unfilled - self._unfilled):
+            log.warning(
+                "in the table %s, the field %r does not fill the column of its earlier name, %r, because a "
+                "custom transform has seen only the new name; put a `rename` transform before that one",
+                *names,
+            )
+        self._unfilled |= unfilled
         own = (fitted(table, each, records[each.position], adds_columns=adds) for each in entries)
         return [with_written_names(table, each, records[each.position]) for each in own]
 
