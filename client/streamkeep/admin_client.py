@@ -14,6 +14,7 @@ from streamkeep.admin.tier import TierAdmin
 from streamkeep.client import Client
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.progress import OnProgress, ignore_progress
 
 if TYPE_CHECKING:
     from streamkeep.mirror.config import LinkConfig
@@ -158,6 +159,7 @@ class Admin(TierAdmin):
         keep_all: bool = False,
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
+        on_progress: OnProgress | None = None,
     ) -> Report:
         """Make the topics that `link` mirrors into this cluster writable, after the link's source cluster is
         lost. `topics` defaults to all mirrored topics.
@@ -167,6 +169,7 @@ class Admin(TierAdmin):
         `keep_all` removes nothing, and may leave transactions incomplete. New records begin at least `skip`
         offsets after the kept ones, and above all that are known to have been used. Raises
         MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
+        `on_progress` gets the number of offsets that have been read, and their total so far.
         """
         from streamkeep.mirror.operations.failover import failover
 
@@ -178,6 +181,7 @@ class Admin(TierAdmin):
             keep_all=keep_all,
             dry_run=dry_run,
             progress=progress,
+            on_progress=on_progress or ignore_progress,
         )
 
     async def failback(
@@ -188,6 +192,7 @@ class Admin(TierAdmin):
         keep_source: bool = False,
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
+        on_progress: OnProgress | None = None,
     ) -> Report:
         """Make the original cluster mirror this one after a failover. `topics` defaults to all mirrored
         topics.
@@ -196,7 +201,7 @@ class Admin(TierAdmin):
         Raises MirrorOperationError if this cluster's topics did not fail over from that cluster.
 
         `keep_source` undoes the failover instead: this cluster becomes the mirror again, and the records that
-        only it has are moved to its `<topic>.diverged`.
+        only it has are moved to its `<topic>.diverged`. `on_progress` is as for `failover`.
         """
         from streamkeep.mirror.operations.failback import failback
 
@@ -209,6 +214,7 @@ class Admin(TierAdmin):
                 keep_source=keep_source,
                 dry_run=dry_run,
                 progress=progress,
+                on_progress=on_progress or ignore_progress,
             )
 
     async def drill(
@@ -218,11 +224,13 @@ class Admin(TierAdmin):
         topics: Collection[str] = (),
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
+        on_progress: OnProgress | None = None,
     ) -> DrillReport:
         """Run a disaster recovery drill for a running mirror link, and return the findings.
 
         The drill compares this cluster's mirror topics (default: all) with their sources. Unless `dry_run` is
         set, it also rehearses a failover and a failback with a scratch topic. Kafka is only compared.
+        `on_progress` gets the number of offsets that have been compared, and their total.
         """
         from streamkeep.mirror.link import open_kafka
         from streamkeep.mirror.operations.drill import drill
@@ -231,9 +239,24 @@ class Admin(TierAdmin):
             async with aclosing(open_kafka(link)) as kafka:
                 from streamkeep.mirror.operations.from_kafka import drill_from_kafka
 
-                return await drill_from_kafka(link, kafka, self._client, topics=topics, progress=progress)
+                return await drill_from_kafka(
+                    link,
+                    kafka,
+                    self._client,
+                    topics=topics,
+                    progress=progress,
+                    on_progress=on_progress or ignore_progress,
+                )
         async with self._source_of(link) as source:
-            return await drill(link, source, self._client, topics=topics, dry_run=dry_run, progress=progress)
+            return await drill(
+                link,
+                source,
+                self._client,
+                topics=topics,
+                dry_run=dry_run,
+                progress=progress,
+                on_progress=on_progress or ignore_progress,
+            )
 
     def _source_of(self, link: LinkConfig) -> Client:
         return link.source.client(request_timeout_ms=round(self._timeout_s * 1_000))

@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 SHORT_TIMEOUT_S = 30.0
 LONG_TIMEOUT_S = 300.0
-"""The timeout of an upload or a listing."""
+"""The timeout of an upload, a listing, or the download of a whole object of records."""
 
 _UNCHECKED = "the broker has not read the bucket's marker yet"
 
@@ -134,7 +134,10 @@ class Store:
     async def get(self, key: str, span: tuple[int, int] | None = None) -> bytes:
         """Download an object, or the bytes from `span[0]` up to `span[1]`. Raises DamagedObjectError too."""
         try:
-            data = await self._ask(lambda it: it.get(key) if span is None else it.get_range(key, *span))
+            timeout_s = LONG_TIMEOUT_S if span is None and key.endswith(".log") else SHORT_TIMEOUT_S
+            data = await self._ask(
+                lambda it: it.get(key) if span is None else it.get_range(key, *span), timeout_s
+            )
         except ObjectDamagedError as error:
             raise DamagedObjectError(str(error)) from error
         except ObjectMissingError as error:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
 from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -28,11 +28,11 @@ from streamctl.text import counted, seconds_text, size_text
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
-from streamctl.ui.progress import Advance, bytes_bar, progress_bar
+from streamctl.ui.progress import show_progress
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep.backup import Archive, BackupInfo, Progress, RestoreReport, Verification
+    from streamkeep.backup import Archive, BackupInfo, RestoreReport, Verification
     from streamkeep_common.seams.bucket import Bucket
 
 T = TypeVar("T")
@@ -93,8 +93,8 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
     from streamkeep.backup import create_backup
 
     opener = partial(open_bucket_at, options=tier_options, credentials=tier_credentials)
-    with _bar(partial(progress_bar, "uploading partitions")) as progress:
-        info = ask(invocation, lambda it: create_backup(it.client, opener, progress=progress, **options))
+    with show_progress("uploading", "offsets") as progress:
+        info = ask(invocation, lambda it: create_backup(it.client, opener, on_upload=progress, **options))
     emit(invocation, asdict(info), _table([info]))
     _warn(info.warnings)
 
@@ -123,7 +123,7 @@ def verify(
     """Read a whole backup and check every checksum. Exits with 10 if an object is missing or damaged."""
     from streamkeep.backup import verify_backup
 
-    with _bar(bytes_bar) as progress:
+    with show_progress("verifying") as progress:
         result = _read(
             url, tier_options, tier_credentials, partial(verify_backup, name=name, progress=progress)
         )
@@ -140,11 +140,25 @@ def verify(
 @click.argument("url")
 @click.argument("destination")
 @_name_option
+@click.option(
+    "--no-recheck",
+    is_flag=True,
+    help="Check only the sizes of objects that were copied before, without reading them.",
+)
 @bucket_options
 @partial(bucket_options, prefix="destination", whose="destination")
 @local_options
 @pass_invocation
-def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | None, **access: str) -> None:
+def copy(
+    invocation: Invocation,
+    /,
+    *,
+    url: str,
+    destination: str,
+    name: str | None,
+    no_recheck: bool,
+    **access: str,
+) -> None:
     """Copy a backup with all its records to the bucket DESTINATION, where it never expires.
 
     Objects that an earlier copy has written there are checked and kept. If interrupted, run this again. A
@@ -156,9 +170,9 @@ def copy(invocation: Invocation, /, *, url: str, destination: str, name: str | N
         async with _archive(
             destination, access["destination_options"], access["destination_credentials"]
         ) as other:
-            return await copy_backup(archive, other, name, progress=progress)
+            return await copy_backup(archive, other, name, recheck=not no_recheck, progress=progress)
 
-    with _bar(bytes_bar) as progress:
+    with show_progress("copying") as progress:
         result = _read(url, access["tier_options"], access["tier_credentials"], work)
     _show_objects(invocation, result)
     note_findings(result.details)
@@ -224,7 +238,7 @@ def restore(
         confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
         shown = set(report.details)
         try:
-            with _bar(bytes_bar) as progress:
+            with show_progress("restoring") as progress:
                 report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
         except KeyboardInterrupt:
             again = f"run this command again with --name {report.backup.name}"
@@ -356,19 +370,3 @@ def _read(url: str, options: str, credentials: str, work: Callable[[Archive], Aw
             return await work(archive)
 
     return run(read())
-
-
-@contextmanager
-def _bar(draw: Callable[[int], AbstractContextManager[Advance]]) -> Iterator[Progress]:
-    """Yield a function that shows progress in a bar, which is drawn once the total is known."""
-    advance: Advance | None = None
-    shown = 0
-
-    def show(done: int, total: int) -> None:
-        nonlocal advance, shown
-        advance = advance or stack.enter_context(draw(total))
-        advance(done - shown)
-        shown = done
-
-    with ExitStack() as stack:
-        yield show

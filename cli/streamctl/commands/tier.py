@@ -17,11 +17,12 @@ from streamctl.invocation import (
     usage_errors,
     yes_option,
 )
-from streamctl.text import counted, size_text
+from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.durations import Milliseconds
 from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
+from streamctl.ui.progress import show_progress
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
 if TYPE_CHECKING:
@@ -167,12 +168,18 @@ def repair(
     from streamctl.connection import ask
     from streamkeep_common.findings import Severity, messages
 
-    report = plan = ask(invocation, lambda it: it.admin.repair_tier(topics, deep=deep, validate_only=True))
+    def run(label: str, **options: Any) -> TierReport:
+        with show_progress(label, "partitions") as shown:
+            return ask(
+                invocation, lambda it: it.admin.repair_tier(topics, deep=deep, on_progress=shown, **options)
+            )
+
+    report = plan = run("checking", validate_only=True)
     _show_losses(plan)
     if plan.details and not dry_run:
         if any(each.offsets for each in plan.details):
             require_confirmation(invocation, "Give up these records?", yes=yes)
-        report = ask(invocation, lambda it: it.admin.repair_tier(topics, deep=deep, plan=plan))
+        report = run("repairing", plan=plan)
     if invocation.is_data:
         emit(invocation, {"dry_run": dry_run, "details": [each.to_json() for each in report.details]})
     if failures := messages(report.details, Severity.ERROR):
@@ -260,17 +267,12 @@ def verify(
     broker's machine, it uses the broker's variables STREAMKEEP_BROKER_TIER_OPTIONS and _CREDENTIALS.
     """
     from streamctl.connection import ask
-    from streamctl.ui.progress import status_line
     from streamkeep_common.seams.buckets.opening import open_bucket
 
     opener = partial(open_bucket, options=tier_options, credentials=tier_credentials)
 
     async def work(cluster: Cluster) -> TierVerification:
-        with status_line() as draw:
-
-            def progress(done: int, total: int) -> None:
-                draw(f"Checked {size_text(done)} of {size_text(total)}")
-
+        with show_progress("verifying") as progress:
             return await cluster.admin.verify_tier(
                 topics, deep=deep, open_bucket=opener, on_progress=progress
             )

@@ -24,6 +24,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, TIER_FEATURE_LEVEL
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.tier.names import new_token
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicSettings,
@@ -108,12 +109,14 @@ class TierAdmin(ClusterAdmin):
         plan: TierReport | None = None,
         validate_only: bool = False,
         timeout_ms: int | None = None,
+        on_progress: OnProgress | None = None,
     ) -> TierReport:
         """Replace the missing and damaged objects of these topics (default: all) from the leaders' disks.
 
         `deep` has the leaders download every object, to find damage that no reader has met. Records that no
         disk has either are given up only if `plan`, the result of a call with `validate_only`, lists them;
         only its partitions are then repaired. Raises TimedOutError if leaders keep failing for `timeout_ms`.
+        `on_progress` gets the number of finished partitions, and their total.
         """
         await self._check_recovery_level()
         status = await self.describe_tier(topics)
@@ -126,6 +129,7 @@ class TierAdmin(ClusterAdmin):
             deep=deep,
             validate_only=validate_only,
             patience_s=self._wait_s(timeout_ms),
+            on_progress=on_progress or ignore_progress,
         )
 
     async def _lose(

@@ -15,6 +15,7 @@ from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.methods import REPAIR_UPLOADS
 from streamkeep_common.mirroring import MIRROR_STATES, skipped_offsets, without_skipped
+from streamkeep_common.progress import OnProgress, ProgressDeadline, ignore_progress
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, RepairUploadsRequest
 
@@ -99,12 +100,13 @@ async def repair(
     deep: bool,
     validate_only: bool,
     patience_s: float,
+    on_progress: OnProgress = ignore_progress,
 ) -> TierReport:
     """Repair these partitions. Raises TimedOutError if one keeps failing for `patience_s`."""
     template = RepairUploadsRequest(
         repair_id=client.rng.randbytes(ID_BYTES), deep=deep, validate_only=validate_only
     )
-    left, outcomes, working_s = dict(may_lose), {}, client.clock.monotonic()
+    left, outcomes, deadline = dict(may_lose), {}, ProgressDeadline(patience_s, client.clock)
 
     async def ask(address: str, asked: list[Asked[Spans]], call_s: float) -> Sequence[RepairedUploads]:
         request = RepairUploadsRequest()
@@ -128,9 +130,10 @@ async def repair(
                 del left[each]
             elif answer.problem:
                 problems.append(f"{each}: {answer.problem}")
+        on_progress(len(may_lose) - len(left), len(may_lose))
         if len(problems) < len(left):
-            working_s = client.clock.monotonic()
-        elif problems and client.clock.monotonic() - working_s > patience_s:
+            deadline.advance()
+        elif problems and deadline.has_passed:
             raise TimedOutError(
                 f"{len(left)} partitions could not be checked or repaired, such as {problems[0]}",
                 advice="If the whole bucket is gone, run `streamctl tier enable URL --lost`.",

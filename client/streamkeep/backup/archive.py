@@ -19,6 +19,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import CorruptDataError, CorruptLogError
 from streamkeep_common.findings import Finding
 from streamkeep_common.findings import listed as listed_names
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams.bucket import (
@@ -60,7 +61,8 @@ class Archive:
     """The backups in `bucket`, which is the place that `tier enable` named, a cluster's folder in it, or a
     copy. Use it with `async with`, which closes the bucket.
 
-    A request is repeated for `retry_ms` while the bucket is unavailable. Failures raise BackupError.
+    A request is repeated while the bucket is unavailable, until `retry_ms` after its first failure. Failures
+    raise BackupError.
     """
 
     def __init__(
@@ -73,7 +75,7 @@ class Archive:
     ) -> None:
         self.bucket = bucket
         self._clock, self._rng = clock or RealClock(), rng or random.Random()  # noqa: S311 - for jitter
-        self._policy = RetryPolicy(first_wait_ms=100, max_wait_ms=5_000, budget_ms=retry_ms)
+        self._retry_s = retry_ms / 1_000
 
     async def __aenter__(self) -> Self:
         return self
@@ -84,13 +86,11 @@ class Archive:
     async def request(self, call: Callable[[], Awaitable[T]], *, is_first: bool = False) -> T:
         """Make one request to the bucket, with retries. The first gives up sooner: the URL may be wrong."""
         try:
-            return await call_with_retries(
-                call,
-                clock=self._clock,
-                rng=self._rng,
-                policy=_FIRST_RETRY if is_first else self._policy,
-                retriable=lambda error: isinstance(error, BucketUnavailableError),
-            )
+            if is_first:
+                return await call_with_retries(
+                    call, clock=self._clock, rng=self._rng, policy=_FIRST_RETRY, retriable=_is_outage
+                )
+            return await ProgressDeadline(self._retry_s, self._clock).retry(call, self._rng, _is_outage)
         except (ObjectMissingError, ObjectDamagedError) as error:
             raise UnreadableObjectError(str(error)) from None
         except BucketError as error:
@@ -206,6 +206,10 @@ class Archive:
         listing = await self.request(partial(self.bucket.list_objects, folder.removesuffix("/")))
         keys = (each.name.removeprefix(folder) for each in listing)
         return {each for each in keys if parse_manifest_name(each.rpartition("/")[2])}
+
+
+def _is_outage(error: BaseException) -> bool:
+    return isinstance(error, BucketUnavailableError)
 
 
 async def _compare_with_next(backup: Backup, older: AsyncGenerator[Backup, None]) -> None:
@@ -360,16 +364,20 @@ class Backup:
             name = by_token.pop(name.parent, None)
         return pieces + later_pieces(partition, folder, newest_first[::-1], point)
 
+    async def unlisted(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
+        """Return the pieces whose object the bucket does not list with the right size."""
+        if not pieces:
+            return []
+        archive, folder = self._archive, self.folder + self._folder_of(partition)
+        sizes = {
+            it.name: it.size for it in await archive.request(partial(archive.bucket.list_objects, folder))
+        }
+        return [each for each in pieces if sizes.get(self.folder + each.name) != each.size_bytes]
+
     async def absences(self, partition: TopicPartition, pieces: list[Piece]) -> dict[str, Piece]:
         """Return the pieces whose object is missing or has the wrong size, each by a message."""
-        if not pieces:
-            return {}
-        archive, found = self._archive, {}
-        listing = await archive.request(
-            partial(archive.bucket.list_objects, self.folder + self._folder_of(partition))
-        )
-        sizes = {each.name: each.size for each in listing}
-        for piece in (each for each in pieces if sizes.get(self.folder + each.name) != each.size_bytes):
+        found = {}
+        for piece in await self.unlisted(partition, pieces):
             try:
                 await self.read(piece)  # The listing may lag.
             except UnreadableObjectError as error:

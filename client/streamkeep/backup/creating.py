@@ -27,6 +27,7 @@ from streamkeep_common.errors import StreamkeepError, UnknownTopicError
 from streamkeep_common.findings import listed
 from streamkeep_common.image.access import acl_to_record, quota_to_record
 from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.seams.bucket import BucketOpener
 from streamkeep_common.seams.buckets import opening
 from streamkeep_common.settings.topic import TIER_SETTINGS
@@ -51,10 +52,12 @@ async def create_backup(
     exclude: Collection[str] = (),
     wait_s: float = MAX_WAIT_S,
     progress: Progress = no_progress,
+    on_upload: OnProgress = ignore_progress,
 ) -> BackupInfo:
     """Back up the topics that match `topics` (default: all) and not `exclude`, in which `*` matches any text.
 
     `open_bucket` is given the URL of the cluster's bucket. Backups that have expired are removed from it.
+    `progress` counts the partitions that have been uploaded, and `on_upload` their offsets.
     Raises BackupError if a selected topic has `tier=off`, or if the backup takes longer than `wait_s`.
     """
     if isinstance(topics, str) or isinstance(exclude, str):
@@ -64,7 +67,7 @@ async def create_backup(
     if not (url := await tiers.tier_url(client)):
         raise BackupError("the cluster has no bucket", advice="Give it one with `streamctl tier enable URL`.")
     async with Archive(open_bucket(url), clock=client.clock, rng=client.rng) as archive:
-        creation = _Creation(client, archive, topics, exclude, progress)
+        creation = _Creation(client, archive, topics, exclude, progress, on_upload=on_upload)
         await creation.select()
         ending = LeaseBackupRequest(lease_id=client.rng.randbytes(ID_BYTES))
         is_made = False
@@ -96,12 +99,15 @@ class _Creation:
         topics: Collection[str],
         exclude: Collection[str],
         progress: Progress,
+        *,
+        on_upload: OnProgress,
     ) -> None:
         self._client = client
         self._archive = archive
         self._patterns = topics
         self._exclude = exclude
         self._progress = progress
+        self._on_upload = on_upload
         self._mirrors: list[str] = []
         self._described: dict[str, TopicInfo] = {}
         self._waiting: Collection[TopicPartition] = ()
@@ -199,6 +205,10 @@ class _Creation:
         ids, total = {each.topic: each.topic_id for each in point.topics}, len(ends)
         pointers: dict[TopicPartition, TierRecord] = {}
         self._waiting = ends
+        left = {
+            each: at.end_offset - at.log_start_offset for each, at in partitions_of(point) if each in ends
+        }
+        offsets = sum(left.values())
         while ends:
             self._progress(len(pointers), total)
             await tiers.upload_now(self._client, ends)
@@ -209,11 +219,15 @@ class _Creation:
                 for pointer in topic.pointers:
                     each = TopicPartition(topic.name, pointer.partition)
                     is_moving = pointer.manifest and pointer.folder != folder
-                    if each in ends and pointer.end_offset >= ends[each] and not is_moving:
+                    if each not in ends or is_moving:
+                        continue
+                    left[each] = min(left[each], max(0, ends[each] - pointer.end_offset))
+                    if not left[each]:
                         if not pointer.manifest:
                             raise MismatchError(f"the records of {each} were deleted during the backup")
                         pointers[each] = pointer
                         del ends[each]
+            self._on_upload(offsets - sum(left.values()), offsets)
         self._progress(total, total)
         return pointers
 

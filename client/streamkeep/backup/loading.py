@@ -5,18 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import closing
-from functools import partial
 from itertools import chain
 
 from streamkeep.backup.archive import Backup, Meter
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, UnreadableObjectError
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.logs.appending import Appender, MirrorAppends
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.progress import ProgressDeadline
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
@@ -45,31 +44,46 @@ class Loading:
     async def run(
         self, partition: TopicPartition, topic: TopicInfo, source: TopicPartition, pieces: Sequence[Piece]
     ) -> None:
-        """Load one partition. Each object gets its own time for retries, since a restore may take hours."""
+        """Load one partition."""
         point = self._backup.partitions[source]
         for piece in pieces:
-            await with_retries(self._client, partial(self._load, partition, topic, point, piece))
+            await self._load(partition, topic, point, piece)
             self._meter.add(piece.size_bytes)
         self.ends[partition] = pieces[-1].stop_offset if pieces else point.end_offset
 
     async def _load(
         self, partition: TopicPartition, topic: TopicInfo, point: PartitionPoint, piece: Piece
     ) -> None:
-        with closing(await self._appends.open(partition, topic.topic_id, topic.mirror.version)) as appender:
-            if appender.end_offset < piece.start_offset:
-                raise BackupError(f"{partition} has lost restored records", advice="Run the restore again.")
-            if appender.end_offset < piece.stop_offset:
-                chunks = await self._read(piece)
-                if chunks is None:
-                    # Otherwise a producer's later commit would also commit what a lost marker had aborted.
-                    appender.skip_to(piece.stop_offset, abort_open_transactions=True)
-                for chunk in chain.from_iterable(map(Chunk.as_columns, chunks or ())):
-                    _append(appender, chunk, point.log_start_offset)
-                    await asyncio.sleep(0)  # Converting a whole object may take seconds.
-            # The limit lets a tiered topic upload, so that a restore need not fit on the disks.
-            await appender.flush()
-            appender.set_limits(log_start_offset=point.log_start_offset, compaction_limit=point.stable_offset)
-            await appender.flush()
+        """Append what the log lacks of one object. Retries download nothing, and last while they advance."""
+        deadline = ProgressDeadline(self._client.request_timeout_s, self._client.clock)
+        downloaded: list[list[Chunk] | None] = []
+
+        async def attempt() -> None:
+            with closing(
+                await self._appends.open(partition, topic.topic_id, topic.mirror.version)
+            ) as appender:
+                deadline.observe(partition, appender.end_offset)
+                if appender.end_offset < piece.start_offset:
+                    raise BackupError(
+                        f"{partition} has lost restored records", advice="Run the restore again."
+                    )
+                if appender.end_offset < piece.stop_offset:
+                    if not downloaded:
+                        downloaded.append(await self._read(piece))
+                    if (chunks := downloaded[0]) is None:
+                        # Otherwise a producer's later commit would also commit what a lost marker aborted.
+                        appender.skip_to(piece.stop_offset, abort_open_transactions=True)
+                    for chunk in chain.from_iterable(map(Chunk.as_columns, chunks or ())):
+                        _append(appender, chunk, point.log_start_offset)
+                        await asyncio.sleep(0)  # Converting a whole object may take seconds.
+                # The limit lets a tiered topic upload, so that a restore need not fit on the disks.
+                await appender.flush()
+                appender.set_limits(
+                    log_start_offset=point.log_start_offset, compaction_limit=point.stable_offset
+                )
+                await appender.flush()
+
+        await deadline.retry(attempt, self._client.rng)
 
     async def _read(self, piece: Piece) -> list[Chunk] | None:
         try:

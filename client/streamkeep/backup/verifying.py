@@ -39,21 +39,28 @@ async def verify_backup(
 
 
 async def copy_backup(
-    archive: Archive, destination: Archive, name: str | None = None, *, progress: Progress = no_progress
+    archive: Archive,
+    destination: Archive,
+    name: str | None = None,
+    *,
+    recheck: bool = True,
+    progress: Progress = no_progress,
 ) -> Verification:
     """Copy a backup (default: the newest whole one) with all its objects, which are verified on the way.
 
     The copy is listed only once it is complete. Objects of an earlier copy are checked and kept. In a
     cluster's own bucket, this only puts back the objects of a backup that is still listed there.
+    Without `recheck`, objects that the destination lists with the right size are kept without being read.
     Raises BackupError if an object is missing or damaged.
     """
     backup = await archive.find(name, topics=())
     copy = await _copy_of(backup, destination)
     pieces: list[Piece] = []
-    meter = Meter(backup.stored.size_bytes, progress)
+    due: list[Piece] = []
 
     async def copy_manifest(partition: TopicPartition) -> None:
-        pieces.extend(await backup.pieces(partition))
+        pieces.extend(own := await backup.pieces(partition))
+        due.extend(own if recheck else await copy.unlisted(partition, own))
         for manifest in await backup.manifest_keys(partition):
             await copy.put(manifest, await backup.get(manifest))
 
@@ -65,7 +72,8 @@ async def copy_backup(
         meter.add(piece.size_bytes)
 
     await in_parallel(copy_manifest, backup.partitions)
-    await in_parallel(copy_piece, pieces)
+    meter = Meter(sum(each.size_bytes for each in due), progress)
+    await in_parallel(copy_piece, due)
     await copy.store()
     return Verification(copy.info, len(pieces), [], backup.findings)
 

@@ -14,7 +14,8 @@ from streamkeep.offsets import Isolation, OffsetQuestion
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnknownTopicError, from_proto
 from streamkeep_common.methods import GET_METADATA
-from streamkeep_common.retry import RetryPolicy, call_with_retries, is_retriable
+from streamkeep_common.progress import ProgressDeadline
+from streamkeep_common.retry import is_retriable
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, TopicInfo, TopicListing
 
@@ -117,12 +118,9 @@ async def with_retries(
     retriable: Callable[[BaseException], bool] = is_retriable,
 ) -> T:
     """Call `step` and return its result. After a retriable error, such as a leader change, call it again
-    until the client's request timeout has passed.
+    until the client's request timeout has passed since the first one.
     """
-    policy = RetryPolicy(first_wait_ms=20, max_wait_ms=500, budget_ms=round(client.request_timeout_s * 1_000))
-    return await call_with_retries(
-        step, clock=client.clock, rng=client.rng, policy=policy, retriable=retriable
-    )
+    return await ProgressDeadline(client.request_timeout_s, client.clock).retry(step, client.rng, retriable)
 
 
 async def for_each(

@@ -235,7 +235,11 @@ RECORDS_CUT = _notice("records-cut", "these offsets are truncated: {ranges}")
 POINT_SHORT = _warning(
     "point-short",
     "the restore point does not cover {partitions}: everything that was copied is kept, but records may be "
-    "missing there and transactions incomplete",
+    "missing there, and any transaction that wrote there may be incomplete",
+)
+COPY_UNFINISHED = _warning(
+    "copy-unfinished",
+    "the first copy of {topics} has not finished, so any transaction that also wrote there may be incomplete",
 )
 POINT_OLDER = _warning(
     "point-older", "the restore point of {topics} is older than the others', so transactions may be split"

@@ -13,11 +13,21 @@ from streamctl.reports.health import ClusterState, problems
 from streamkeep import Consumer, Producer, QueueConsumer
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.settings import overrides_in
-from streamkeep.backup import BackupError, apply_retention, copy_backup, creating, tiers, verify_backup
+from streamkeep.backup import (
+    Archive,
+    BackupError,
+    apply_retention,
+    copy_backup,
+    creating,
+    restore_backup,
+    tiers,
+    verify_backup,
+)
 from streamkeep_broker.tier import pointers
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
+from streamkeep_common.seams.bucket import BucketUnavailableError
 from streamkeep_common.tier import manifests
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
@@ -467,3 +477,46 @@ def test_the_offsets_that_a_restore_has_skipped_are_not_listed_as_gone(command):
         assert (await east.admin.describe_tier()).partitions[0].start_offset == 10_000_005
 
     with_a_bucket(story)()
+
+
+@with_a_bucket
+async def test_a_restore_outlasts_slow_downloads_and_broken_connections_and_repeats_no_download(world):
+    _, objects = await three_objects(world)
+    get, asked = world.bucket.get, []
+
+    async def slow_get(key):
+        if key in objects:
+            asked.append(key)
+            await world.sleep(2)
+            if len(asked) == 1:
+                raise BucketUnavailableError("the download broke off")
+            world.simulation.fabric.break_connections("west-client", "west-broker-1")
+        return await get(key)
+
+    client = world.west.client
+    with patch.object(world.bucket, "get", slow_get), patch.object(client, "request_timeout_s", 1):
+        await restore_backup(
+            client, Archive(world.bucket, retry_ms=1_000, clock=client.clock, rng=client.rng)
+        )
+    assert asked == [objects[0], *objects]
+    assert await world.west.values("t") == [[b"a", b"b", b"c"]]
+
+
+@with_a_bucket
+async def test_a_copy_without_recheck_reads_only_the_objects_that_are_new_or_have_the_wrong_size(world):
+    vault = SimBucket(world.simulation.rng("copy"), url="s3://copy")
+    backups, (whole, short, _) = await three_objects(world)
+    await copy_backup(world.archive(), world.archive(vault), backups[1].name)
+    vault.objects[short] = vault.objects[short][:-1]
+    with patch.object(vault, "get", wraps=vault.get) as get:
+        assert (await copy_backup(world.archive(), world.archive(vault), recheck=False)).objects == 3
+    assert whole not in [each.args[0] for each in get.call_args_list]
+    assert not (await verify_backup(world.archive(vault))).problems
+
+
+@with_a_bucket
+async def test_a_backup_reports_the_offsets_that_have_been_uploaded(world):
+    shown = []
+    await three_objects(world)
+    await world.back_up(on_upload=lambda *each: shown.append(each))
+    assert shown[-1] == (3, 3)

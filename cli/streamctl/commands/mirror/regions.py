@@ -24,6 +24,7 @@ from streamctl.invocation import (
 from streamctl.reports.table import Table
 from streamctl.text import counted, seconds_text
 from streamctl.ui.output import confirm, emit, note
+from streamctl.ui.progress import show_progress
 
 if TYPE_CHECKING:
     from streamkeep import Admin
@@ -142,7 +143,7 @@ def failover(invocation: Invocation, /, *, name: str, dry_run: bool, yes: bool, 
         outcome="writable",
         operate=lambda dry_run: ask(
             invocation,
-            lambda cluster: cluster.admin.failover(name, dry_run=dry_run, progress=note, **options),
+            lambda cluster: _shown("reading", cluster.admin.failover, name, dry_run=dry_run, **options),
         ),
         confirm=lambda: confirm_change(invocation, question, yes=yes),
         left_halfway=lambda: unfinished({}, ask(invocation, lambda cluster: states_in(cluster.client, name))),
@@ -177,7 +178,7 @@ def failback(
     report = _change(
         invocation,
         config,
-        lambda admin, dry_run: admin.failback(config, dry_run=dry_run, progress=note, **options),
+        lambda admin, dry_run: _shown("reading", admin.failback, config, dry_run=dry_run, **options),
         question=f"Truncate the topics of {old}, and make them mirrors of {live}?",
         outcome=f"read-only in {old}",
         yes=yes,
@@ -202,7 +203,7 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
     from streamkeep_common.findings import Severity, merged
 
     config = load_link(invocation, file, reverse=reverse)
-    report = _run(invocation, config, lambda admin: admin.drill(config, progress=note, **options))
+    report = _run(invocation, config, lambda admin: _shown("comparing", admin.drill, config, **options))
     fields = asdict(replace(report, details=[])) | {"details": [each.to_json() for each in report.details]}
     emit(invocation, {"name": config.name, **fields}, _drill_table(report))
     for severity, label in ((Severity.WARNING, "warning"), (Severity.ERROR, "finding")):
@@ -218,6 +219,12 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
         "the drill has passed"
         + (f", with {counted(len(report.warnings), 'warning')}" if report.warnings else "")
     )
+
+
+async def _shown(label: str, operation: Callable[..., Awaitable[T]], link: object, **options: Any) -> T:
+    """Run an operation, and show its steps and how far it has read."""
+    with show_progress(label, "offsets") as report:
+        return await operation(link, progress=note, on_progress=report, **options)
 
 
 def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awaitable[T]]) -> T:

@@ -303,7 +303,7 @@ class Leader:
             known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
             self._deleted_below = {each: found.checkpoint.intact_from for each, found in known.items()}
             records: dict[str, Message] = {}
-            if (complete := self._pending.pop_complete(progress)) is not None:
+            if (complete := self._pending.pop_complete(progress, self._new_topics(mirrors))) is not None:
                 parts = stored_points(complete, mirrors, self._config)
                 for source, mirror in self._copying():
                     # Without its bucket, a rebuilt log begins where its disks do.
@@ -316,6 +316,14 @@ class Leader:
                 await self._write({**records, STATUS: self._status(known)})
                 status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
                 self._has_stored.set()
+
+    def _new_topics(self, mirrors: Mapping[str, TopicInfo]) -> set[str]:
+        """Return the topics whose first copy must not hold up the mirrors that have a restore point.
+
+        The registry's topic is never one of them, because the others' records need its schemas.
+        """
+        new = {name for name, each in mirrors.items() if self._destination.state.point_of(each) is None}
+        return new - {SCHEMAS_TOPIC} if len(new) < len(mirrors) else set()
 
     def _upload_limits(self, mirrors: Mapping[str, TopicInfo]) -> dict[str, Message]:
         """Return the records that let tiered mirrors upload during their first copy, which might otherwise

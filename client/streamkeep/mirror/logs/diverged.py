@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, Self
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
+from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.config import DIVERGED_SUFFIX
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
@@ -26,11 +27,13 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     InvalidPartitionCountError,
     OffsetOutOfRangeError,
+    StreamkeepError,
     TopicExistsError,
     UnknownTopicError,
 )
 from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME, MIB
 from streamkeep_common.partitioning import murmur2
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
 from streamkeep_common.records.frame import ABORT, COMPACTED
 from streamkeep_common.tasks import AutoResetEvent
@@ -75,11 +78,21 @@ def decode_frame(frame: bytes) -> RecordColumns:
 class LogReader:
     """Reads offset ranges of a cluster's partitions as raw batches, including aborted records and transaction
     markers. Concurrent reads share connections and a memory budget. Close it with `aclose`.
+
+    `on_progress` gets the offsets that have been read, and the total of all reads that have begun.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(
+        self,
+        client: Client,
+        *,
+        budget_bytes: int = _READ_BUDGET_BYTES,
+        on_progress: OnProgress = ignore_progress,
+    ) -> None:
         self.client = client
-        self._fetcher = FrameFetcher(client, budget_bytes=_READ_BUDGET_BYTES)
+        self._on_progress = on_progress
+        self._done = self._total = 0
+        self._fetcher = FrameFetcher(client, budget_bytes=budget_bytes)
 
     async def frames(
         self, partition: TopicPartition, start_offset: int, end_offset: int
@@ -87,15 +100,45 @@ class LogReader:
         """Yield the header and bytes of each batch that overlaps the offsets from `start_offset` up to but
         not including `end_offset`.
 
-        Raises a retriable error if the partition's leader changes, and OffsetOutOfRangeError if the log no
-        longer has the range.
+        A read that has begun continues after a retriable error. Raises such an error otherwise or if it
+        lasts, and OffsetOutOfRangeError if the log no longer has the range.
         """
-        if start_offset >= end_offset:
-            return
+        offset, epoch = start_offset, 0
+        batches = self._fetch(partition, offset, end_offset, epoch)
+
+        async def resume() -> tuple[FrameHeader, bytes]:
+            nonlocal batches
+            batches = self._fetch(partition, offset, end_offset, epoch)
+            return await anext(batches)
+
+        self._total += max(0, end_offset - offset)
+        try:
+            while offset < end_offset:
+                try:
+                    header, frame = await anext(batches)
+                except StreamkeepError as error:
+                    if not error.retriable or offset == start_offset:
+                        raise
+                    header, frame = await with_retries(self.client, resume)
+                    if header.base_offset != offset:  # Compaction has merged it with one that was yielded.
+                        raise
+                self._done += min(header.next_offset, end_offset) - offset
+                offset, epoch = header.next_offset, header.leader_epoch
+                self._on_progress(self._done, self._total)
+                yield header, frame
+        finally:
+            self._total -= max(0, end_offset - offset)
+            await batches.aclose()
+
+    async def _fetch(
+        self, partition: TopicPartition, start_offset: int, end_offset: int, last_epoch: int
+    ) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
         topic = await self.client.metadata.topic(partition.topic, timeout_s=self.client.request_timeout_s)
         woken = AutoResetEvent()
         with closing(
-            await self._fetcher.read(partition, topic.topic_id, start_offset, wake=woken.set)
+            await self._fetcher.read(
+                partition, topic.topic_id, start_offset, last_epoch=last_epoch, wake=woken.set
+            )
         ) as reader:
             while True:
                 if not await woken.wait(_IDLE_S):
@@ -103,8 +146,6 @@ class LogReader:
                 for chunk in reader.take():
                     for header, frame in chunk.split():
                         yield header, frame
-                        if header.next_offset >= end_offset:
-                            return
                     reader.release(len(chunk.frames))
 
     async def aclose(self) -> None:

@@ -38,6 +38,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.findings import Finding, Severity, listed, messages
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_common.topics import SCHEMAS_TOPIC
 
@@ -96,6 +97,7 @@ async def drill(
     topics: Collection[str] = (),
     dry_run: bool = False,
     progress: Progress = silently,
+    on_progress: OnProgress = ignore_progress,
 ) -> DrillReport:
     """Check that a failover of a running link would work, and return the findings.
 
@@ -113,7 +115,7 @@ async def drill(
     report.add(
         await unselected_groups(config, source, list((await namesakes(source, survey.mirrors)).values()))
     )
-    compared = await record_differences(source, destination, survey.mirrors, stored.state)
+    compared = await record_differences(source, destination, survey.mirrors, stored.state, on_progress)
     report.add(filter(None, compared.values()))
     unknown = partitions_in(survey.mirrors).keys() - compared.keys()
     report.add(codes.POINT_MISSING(topic=topic, partition=number) for topic, number in sorted(unknown))

@@ -56,6 +56,7 @@ from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorBranch
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch, StoredComparison
@@ -75,6 +76,7 @@ async def failback(
     keep_source: bool = False,
     dry_run: bool = False,
     progress: Progress = silently,
+    on_progress: OnProgress = ignore_progress,
 ) -> Report:
     """Prepare `source` to mirror `destination` after a failover. `topics` defaults to all mirrored topics.
 
@@ -96,11 +98,22 @@ async def failback(
         )
         if keep_source:
             pairs, report = plans.plan_keeping_source(old, promoted)
-            await _keep_source(config, source, destination, pairs, report, dry_run=dry_run, progress=progress)
+            await _keep_source(
+                config,
+                source,
+                destination,
+                pairs,
+                report,
+                dry_run=dry_run,
+                progress=progress,
+                on_progress=on_progress,
+            )
             return report
         pairs, report = plans.plan_failback(old, promoted, is_whole_link=not topics)
         if pairs:
-            await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
+            await Demotion(
+                config, source, destination, pairs, report, progress=progress, on_progress=on_progress
+            ).run(dry_run=dry_run)
         return report
 
     return await with_new_plans(source, attempt)
@@ -126,6 +139,7 @@ async def _keep_source(
     *,
     dry_run: bool,
     progress: Progress,
+    on_progress: OnProgress,
 ) -> None:
     """Rank the source's topics above the destination's, and then fail back in the opposite direction."""
     if not pairs:
@@ -140,7 +154,9 @@ async def _keep_source(
             for old, live in pairs
         ]
         pairs = list(zip(promoted, await apply(source, kept, changes), strict=True))
-    demotion = Demotion(config.reversed(), destination, source, pairs, report, progress=progress)
+    demotion = Demotion(
+        config.reversed(), destination, source, pairs, report, progress=progress, on_progress=on_progress
+    )
     await demotion.run(dry_run=dry_run)
 
 
@@ -160,6 +176,7 @@ class Demotion:
         report: Report,
         *,
         progress: Progress,
+        on_progress: OnProgress = ignore_progress,
     ) -> None:
         self._config = config
         self._source = source
@@ -175,6 +192,7 @@ class Demotion:
         }
         self._report = report
         self._progress = progress
+        self._on_progress = on_progress
 
     async def run(self, *, dry_run: bool = False) -> None:
         """Close the source's topics to producers, and turn them into mirrors of the destination's. Records
@@ -198,7 +216,7 @@ class Demotion:
         if dry_run:
             await self._rewind_groups(planned, dry_run=True)
             return
-        await save_tails(self._source, "failback", self._old, planned)
+        await save_tails(self._source, "failback", self._old, planned, self._on_progress)
         await self._rewind_groups(planned, dry_run=False)
         await self._demote(planned, acls | await self._used_offsets(planned, *states))
 
@@ -290,7 +308,7 @@ class Demotion:
         async with (
             aclosing(ClusterSource(self._source, self._config)) as source,
             aclosing(ClusterSource(self._destination, self._config)) as destination,
-            aclosing(LogReader(self._source)) as logs,
+            aclosing(LogReader(self._source, on_progress=self._on_progress)) as logs,
         ):
             return await for_each(self._source, partitions, read)
 

@@ -56,6 +56,7 @@ from streamkeep.mirror.progress.state import (
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
 from streamkeep_common.findings import Finding
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -78,6 +79,7 @@ async def failover(
     keep_all: bool = False,
     dry_run: bool = False,
     progress: Progress = silently,
+    on_progress: OnProgress = ignore_progress,
 ) -> Report:
     """Make a link's mirror topics (default: all) writable after the loss of its source cluster.
 
@@ -107,8 +109,11 @@ async def failover(
             return report
         compared += await _groups_ahead(destination, mirrors, state)
         report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))
+        report.add(plans.unfinished_copies(of_link.values(), state, mirrors))
         report.add(await kafka_failover_findings(destination, mirrors, state))
-        promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
+        promotion = Promotion(
+            destination, link, report, keep_all=keep_all, progress=progress, on_progress=on_progress
+        )
         await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report
 
@@ -142,6 +147,7 @@ class Promotion:
         is_exact: bool = False,
         keep_ahead: bool = True,
         progress: Progress = silently,
+        on_progress: OnProgress = ignore_progress,
     ) -> None:
         self.source_groups: RestorePoint | None = None
         """The groups as just read from the source. If None, those of the stored restore points are used."""
@@ -151,6 +157,7 @@ class Promotion:
         self._report = report
         self._keep_all = keep_all
         self._progress = progress
+        self._on_progress = on_progress
 
     async def plan(self, mirrors: Sequence[TopicInfo]) -> None:
         """Do a dry run: add what a failover of `mirrors` would change to this object's report, and change
@@ -198,7 +205,7 @@ class Promotion:
         """
         # Callers pass TOPIC_WRITABLE only if there is nothing to truncate and no open transaction.
         planned = await self._plan(promoting, state, await self._log_ends(promoting))
-        await save_tails(self._client, "failover", promoting, planned)
+        await save_tails(self._client, "failover", promoting, planned, self._on_progress)
         await self._move_groups(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
@@ -257,7 +264,7 @@ class Promotion:
                 tail = await find_tail(logs, each, kept, end, stable_offset=min(point.stable_offset, kept))
             return MirrorLog(each, stable, end, checkpoints[each], point, kept, tail)
 
-        async with aclosing(LogReader(self._client)) as logs:
+        async with aclosing(LogReader(self._client, on_progress=self._on_progress)) as logs:
             found = await for_each(self._client, partitions, read)
         planned = {each: plan_promotion(log) for each, log in found.items()}
         times_ms = [stored.point.time_ms for stored in map(state.point_of, mirrors) if stored is not None]

@@ -27,6 +27,7 @@ from streamkeep.mirror.sources.kafka.source import KafkaSource
 from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -198,24 +199,37 @@ async def _differences(
     destination: Client,
     mirrors: Sequence[TopicInfo],
     point: RestorePoint,
+    on_progress: OnProgress = ignore_progress,
 ) -> list[Finding]:
     """Return each partition whose committed records up to `point` differ from Kafka's."""
     partitions, found = partitions_in(mirrors), []
     if not partitions:
         return []
+    spans = {
+        at: range(it.log_start_offset, it.stable_offset)
+        for at, it in partitions_of(point)
+        if at in partitions
+    }
+    done, total = 0, sum(map(len, spans.values()))
+
+    def reached(offset: int) -> None:
+        on_progress(done + offset - span.start, total)
+
     async with aclosing(source.comparer(destination)) as comparer:
-        for each, offsets in partitions_of(point):
-            if each in partitions:
-                start = await source.log_start_of(each)
-                start = max(start, first_offsets(partitions[each]).get(each.partition, 0))
-                difference = await comparer.first_difference(
-                    each,
-                    range(start, offsets.stable_offset),
-                    is_compacted=is_compacted(settings_in(partitions[each])),
-                )
-                if difference:
-                    topic, number = each
-                    found.append(codes.RECORDS_DIFFER(topic=topic, partition=number, how=f": {difference}"))
+        for each, span in spans.items():
+            start = max(
+                await source.log_start_of(each), first_offsets(partitions[each]).get(each.partition, 0)
+            )
+            difference = await comparer.first_difference(
+                each,
+                range(start, span.stop),
+                is_compacted=is_compacted(settings_in(partitions[each])),
+                reached=reached,
+            )
+            done += len(span)
+            if difference:
+                topic, number = each
+                found.append(codes.RECORDS_DIFFER(topic=topic, partition=number, how=f": {difference}"))
     return found
 
 
@@ -226,6 +240,7 @@ async def drill_from_kafka(
     *,
     topics: Collection[str] = (),
     progress: Progress = silently,
+    on_progress: OnProgress = ignore_progress,
 ) -> DrillReport:
     """Compare a running link's mirrors (default: all) with Kafka: their settings, every committed record and
     the groups' offsets. Kafka's clients may be running.
@@ -237,6 +252,6 @@ async def drill_from_kafka(
         report.add(judge_drill(config, await survey.run()))
     if survey.lag_ms is not None:
         report.add(await _of_kafka(source, survey))
-        report.add(await _differences(source, destination, survey.mirrors, survey.point))
+        report.add(await _differences(source, destination, survey.mirrors, survey.point, on_progress))
         report.lag_ms, report.compared_partitions = survey.lag_ms, len(dict(partitions_of(survey.point)))
     return report

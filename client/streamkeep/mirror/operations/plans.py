@@ -383,6 +383,16 @@ def failover_findings(
         yield codes.CONNECTORS_RESUME()
 
 
+def unfinished_copies(
+    of_link: Iterable[TopicInfo], state: LinkState, mirrors: Collection[TopicInfo]
+) -> Iterator[Finding]:
+    """Yield the link's mirrors that stay behind in a failover of `mirrors`, and have no restore point."""
+    moving = {each.name for each in mirrors}
+    for each in of_link:
+        if each.name not in moving and each.mirror.state in MIRROR_STATES and state.point_of(each) is None:
+            yield codes.COPY_UNFINISHED(topic=each.name)
+
+
 def check_inactive(active: Collection[str]) -> None:
     """Raise MirrorOperationError if any groups still have members in the source."""
     refuse(codes.GROUP_IN_USE(group=each) for each in active)

@@ -28,6 +28,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.findings import Finding, listed
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_WRITABLE
 
@@ -66,6 +67,7 @@ async def save_tails(
     operation: str,
     topics: Iterable[TopicInfo],
     planned: Mapping[TopicPartition, PromotionPlan | DemotionPlan],
+    on_progress: OnProgress = ignore_progress,
 ) -> None:
     """Copy the committed records that the planned truncations remove to `<topic>.diverged`."""
     labels = {each.name: cut_label(operation, each) for each in topics}
@@ -73,7 +75,7 @@ async def save_tails(
     async def save(each: TopicPartition) -> None:
         await writer.save(each, planned[each].tail, planned[each].change.end_offset, label=labels[each.topic])
 
-    async with aclosing(LogReader(client)) as logs, DivergedWriter(logs) as writer:
+    async with aclosing(LogReader(client, on_progress=on_progress)) as logs, DivergedWriter(logs) as writer:
         await for_each(client, [each for each, plan in planned.items() if plan.tail.records], save)
 
 

@@ -20,9 +20,11 @@ from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
-from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint, TopicPoint
 
 MAX_PENDING = 16
+NEW_TOPIC_WAIT_MS = 5_000
+"""How far a new topic's first copy may be behind a restore point that still waits for it."""
 MAX_QUEUE_STATES_BYTES = 256 * KIB
 """The most that the states of work queues may add to one topic's stored point, which must fit in a batch."""
 
@@ -60,6 +62,10 @@ class PendingPoints:
 
     def __init__(self) -> None:
         self._points: list[PendingPoint] = []
+        self._passed: list[PendingPoint] = []
+        """The latest points that were popped without a new topic. They show when it is nearly caught up."""
+        self._reached_ms: dict[str, int] = {}
+        """For each new topic, the time of the last point that it has reached, or of the first that had it."""
 
     def __len__(self) -> int:
         return len(self._points)
@@ -67,7 +73,7 @@ class PendingPoints:
     @property
     def oldest(self) -> PendingPoint | None:
         """The oldest point. No point that can still be stored has a lower last stable offset."""
-        return self._points[0] if self._points else None
+        return next(iter(self._passed or self._points), None)
 
     def add(self, pending: PendingPoint) -> None:
         """Add the newest restore point. If there are too many, drop the one whose removal leaves the smallest
@@ -79,19 +85,48 @@ class PendingPoints:
             inner = range(1, len(points) - 1)
             del points[min(inner, key=lambda at: points[at + 1].asked_ms - points[at - 1].asked_ms)]
 
-    def pop_complete(self, progress: Mapping[TopicPartition, Progress]) -> PendingPoint | None:
+    def pop_complete(
+        self, progress: Mapping[TopicPartition, Progress], new_topics: Collection[str] = ()
+    ) -> PendingPoint | None:
         """Remove and return the newest restore point that all mirror partitions have reached, if any. Older
-        restore points are dropped.
+        restore points are dropped. Those of `new_topics` that are far behind are left out of it.
         """
+        self._follow(new_topics, progress)
         for index in reversed(range(len(self._points))):
             pending = self._points[index]
-            if all(
-                is_complete(point, progress.get(each), deleted_below=pending.deleted_below.get(each, 0))
-                for each, point in partitions_of(pending.point)
-            ):
+            recent_ms = pending.asked_ms - NEW_TOPIC_WAIT_MS
+            topics = [
+                it for it in pending.point.topics if self._reached_ms.get(it.topic, recent_ms) >= recent_ms
+            ]
+            if all(_has_reached(each, pending, progress) for each in topics):
+                passed, self._passed = [*self._passed, *self._points[: index + 1]], []
                 del self._points[: index + 1]
-                return pending
+                if len(topics) == len(pending.point.topics):
+                    return pending
+                self._passed = [each for each in passed if each.asked_ms >= recent_ms][-MAX_PENDING:]
+                point = RestorePoint()
+                point.CopyFrom(pending.point)
+                del point.topics[:]
+                point.topics.extend(topics)
+                return pending._replace(point=point)
         return None
+
+    def _follow(self, new_topics: Collection[str], progress: Mapping[TopicPartition, Progress]) -> None:
+        self._reached_ms = {name: at_ms for name, at_ms in self._reached_ms.items() if name in new_topics}
+        for pending in (*self._passed, *self._points) if new_topics else ():
+            for each in (each for each in pending.point.topics if each.topic in new_topics):
+                if each.topic not in self._reached_ms or _has_reached(each, pending, progress):
+                    self._reached_ms[each.topic] = pending.asked_ms
+
+
+def _has_reached(
+    topic: TopicPoint, pending: PendingPoint, progress: Mapping[TopicPartition, Progress]
+) -> bool:
+    partitions = ((TopicPartition(topic.topic, at), point) for at, point in enumerate(topic.partitions))
+    return all(
+        is_complete(point, progress.get(each), deleted_below=pending.deleted_below.get(each, 0))
+        for each, point in partitions
+    )
 
 
 def partitions_of(point: RestorePoint) -> Iterable[tuple[TopicPartition, PartitionPoint]]:

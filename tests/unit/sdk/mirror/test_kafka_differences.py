@@ -1,5 +1,7 @@
 """The comparison of a Kafka partition with its mirror, against a model of compaction."""
 
+from contextlib import closing
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,7 +28,8 @@ def first_difference(original, copy, *, is_compacted=True):
     theirs, ours = ({each.offset: each for each in side} for side in (original, copy))
     for offset in sorted(theirs.keys() | ours.keys()):
         differences.compare(theirs.get(offset), ours.get(offset))
-    return differences.first
+    with closing(differences):
+        return differences.first
 
 
 @given(LOGS, st.integers(0, 12), st.integers(0, 12), st.integers(0, 12))

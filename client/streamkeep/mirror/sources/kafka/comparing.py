@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing, suppress
+from contextlib import aclosing, closing, suppress
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
@@ -25,6 +25,7 @@ from streamkeep.mirror.sources.kafka.reading import (
 )
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidBatchError, UnavailableError
+from streamkeep_common.progress import ProgressDeadline
 
 _Records = AsyncGenerator[KafkaRecord]
 
@@ -39,15 +40,26 @@ class Comparer:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="streamkeep-kafka")
 
     async def aclose(self) -> None:
-        closing = self._thread.submit(self._consumer.close)
+        closed = self._thread.submit(self._consumer.close)
         self._thread.shutdown(wait=False)
-        await asyncio.shield(asyncio.wrap_future(closing))
+        await asyncio.shield(asyncio.wrap_future(closed))
 
-    async def first_difference(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> str:
+    async def first_difference(
+        self, partition: TopicPartition, offsets: range, *, is_compacted: bool, reached: Callable[[int], None]
+    ) -> str:
         """Describe the first difference between the committed records at these offsets, or return ""."""
-        differences = Differences(is_compacted=is_compacted)
+        with closing(Differences(is_compacted=is_compacted)) as differences:
+            return await self._compare(partition, offsets, differences, reached)
+
+    async def _compare(
+        self,
+        partition: TopicPartition,
+        offsets: range,
+        differences: Differences,
+        reached: Callable[[int], None],
+    ) -> str:
         async with (
-            aclosing(self._in_kafka(partition, offsets)) as originals,
+            aclosing(self._in_kafka(partition, offsets, reached)) as originals,
             aclosing(self._in_mirror(partition, offsets)) as copies,
         ):
             original, copy = await anext(originals, None), await anext(copies, None)
@@ -73,22 +85,24 @@ class Comparer:
                 async for each in consumer.records(until={partition: offsets.stop}):
                     yield KafkaRecord(each.offset, each.key, each.value, each.timestamp_ms, each.headers)
 
-    async def _in_kafka(self, partition: TopicPartition, offsets: range) -> _Records:
+    async def _in_kafka(
+        self, partition: TopicPartition, offsets: range, reached: Callable[[int], None] = lambda _offset: None
+    ) -> _Records:
         loop, clock, position = asyncio.get_running_loop(), self._destination.clock, offsets.start
         await loop.run_in_executor(self._thread, self._consumer.assign, [])
         await loop.run_in_executor(
             self._thread, self._consumer.assign, [kafka.TopicPartition(*partition, position)]
         )
-        deadline_s = clock.monotonic() + TIMEOUT_S
+        deadline = ProgressDeadline(TIMEOUT_S, clock)
         while position < offsets.stop:
-            records, reached = await loop.run_in_executor(self._thread, self._poll, position)
-            if reached > position:
-                position, deadline_s = reached, clock.monotonic() + TIMEOUT_S
-            elif clock.monotonic() > deadline_s:
-                raise UnavailableError(f"Kafka returned nothing from offset {position} of {partition}")
+            records, position = await loop.run_in_executor(self._thread, self._poll, position)
             for record in records:
                 if record.offset < offsets.stop:
                     yield record
+            deadline.observe(partition, position)
+            if deadline.has_passed:
+                raise UnavailableError(f"Kafka returned nothing from offset {position} of {partition}")
+            reached(min(position, offsets.stop))
 
     def _poll(self, position: int) -> tuple[list[KafkaRecord], int]:
         """Return the records that have arrived, and the offset after them."""

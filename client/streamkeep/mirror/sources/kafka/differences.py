@@ -1,7 +1,8 @@
-"""Finds the first difference between a Kafka partition and its mirror. This module performs no I/O."""
+"""Finds the first difference between a Kafka partition and its mirror."""
 
 from __future__ import annotations
 
+from streamkeep.mirror.logs.unmatched import Unmatched, UnmatchedKeys
 from streamkeep.mirror.sources.kafka.converting import KafkaRecord, can_be_copied
 from streamkeep_common.records.compacted import NO_TIMESTAMP
 
@@ -17,7 +18,10 @@ class Differences:
     def __init__(self, *, is_compacted: bool) -> None:
         self._is_compacted = is_compacted
         self._first = ""
-        self._unmatched: dict[bytes | None, str] = {}
+        self._unmatched = UnmatchedKeys()
+
+    def close(self) -> None:
+        self._unmatched.close()
 
     @property
     def is_final(self) -> bool:
@@ -27,7 +31,12 @@ class Differences:
     @property
     def first(self) -> str:
         """A description of the first difference so far, or "" if there is none."""
-        return self._first or next(iter(self._unmatched.values()), "")
+        if self._first or (found := self._unmatched.first_value()) is None:
+            return self._first
+        offset, is_in_kafka = found
+        return _only(offset, is_in_kafka=is_in_kafka) + (
+            "" if is_in_kafka else ", whose key Kafka has deleted"
+        )
 
     def compare(self, original: KafkaRecord | None, copy: KafkaRecord | None) -> None:
         """Compare Kafka's record with the mirror's at one offset. At most one of them is None."""
@@ -40,18 +49,19 @@ class Differences:
             return
         if copy is None and not can_be_copied(record):
             return
-        side = "Kafka" if copy is None else "the mirror"
-        difference = f"only {side} has the record at offset {record.offset}"
         if not self._is_compacted:
-            self._first = self._first or difference
+            self._first = self._first or _only(record.offset, is_in_kafka=copy is None)
         elif record.key is not None and record.value is not None:
-            self._unmatched[record.key] = difference + (
-                "" if copy is None else ", whose key Kafka has deleted"
-            )
+            self._unmatched.add([Unmatched(record.key, record.offset, copy is None, has_value=True)])
 
     def supersede(self, key: bytes | None) -> None:
         """Note that a later record has this key."""
-        self._unmatched.pop(key, None)
+        if self._is_compacted:
+            self._unmatched.supersede([key])
+
+
+def _only(offset: int, *, is_in_kafka: bool) -> str:
+    return f"only {'Kafka' if is_in_kafka else 'the mirror'} has the record at offset {offset}"
 
 
 def _is_copy(original: KafkaRecord, copy: KafkaRecord) -> bool:
