@@ -145,3 +145,15 @@ async def test_an_unknown_user_has_one_salt_on_all_servers_of_a_cluster_and_anot
     assert await salt_on_a_new_server("nobody") == salt != await salt_on_a_new_server("somebody")
     world.image = replace(world.image, cluster_id="second")
     assert await salt_on_a_new_server("nobody") != salt
+
+
+async def test_sha_512_logs_in_a_user_who_has_no_other_credential(world, wire):
+    await world.start()
+    sha512 = make_verifier("of kafka").sha512
+    world.users["carol"] = sha512.combine({"SCRAM-SHA-512": sha512})
+    channel = world.dial(world.trust, Password("carol", "of kafka"))
+    assert await principal(channel.open(wire)) == "User:carol"
+    assert not world.refusals
+    world.users["carol"] = make_verifier("newer")._replace(sha512=sha512)
+    with refused("wrong password"):
+        await channel.call(methods.WHO_AM_I, WhoAmIRequest(), timeout_s=30)

@@ -7,11 +7,11 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from importlib.util import find_spec
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from streamctl.commands.web import front_flags, log_as_service
 from streamctl.contexts.registry_flags import optional_registry, registry_flags
 from streamctl.errors import CommandError
 from streamctl.invocation import (
@@ -30,13 +30,12 @@ if TYPE_CHECKING:
     from streamctl.console.options import ConsoleOptions
     from streamkeep.security import ClientSecurity
 
-_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-
 
 def _console_options(function: F) -> F:
     for option in (
-        click.option("--https-key-file", type=_FILE, help="The private key of that certificate."),
-        click.option("--https-certificate-file", type=_FILE, help="Serve HTTPS with this PEM certificate."),
+        click.option(
+            "--hsts", is_flag=True, help="Tell browsers to use only HTTPS for this host name, for a year."
+        ),
         click.option(
             "--public-url",
             metavar="URL",
@@ -68,6 +67,7 @@ def _console_options(function: F) -> F:
 
 @click.command()
 @_console_options
+@front_flags
 @registry_flags
 @cluster_options
 @pass_invocation
@@ -90,6 +90,8 @@ def console(invocation: Invocation, /, *, no_browser: bool, **flags: Any) -> Non
     async def serve(cluster: Cluster) -> None:
         import asyncio
 
+        if options.login:
+            log_as_service()
         async with _announced(cluster, options, opens_browser=not no_browser) as url:
             if invocation.is_data:
                 emit(invocation, {"url": url})

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from streamctl.commands.web import front_flags, log_as_service
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, cluster_options, pass_invocation, usage_errors
 from streamctl.ui.command_groups import NounGroup
@@ -16,8 +16,6 @@ from streamkeep_local.extras import install_command
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep.registry.options import RegistryOptions
-
-_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 @click.group(cls=NounGroup)
@@ -35,8 +33,7 @@ def registry() -> None:
 )
 @click.option("--login", is_flag=True, help="Require the cluster's passwords or tokens, and apply its ACLs.")
 @click.option("--insecure", is_flag=True, help="Serve any address without --login, so that anyone may write.")
-@click.option("--https-certificate-file", type=_FILE, help="Serve HTTPS with this PEM certificate.")
-@click.option("--https-key-file", type=_FILE, help="The private key of that certificate.")
+@front_flags
 @cluster_options
 @pass_invocation
 def run(invocation: Invocation, /, **flags: Any) -> None:
@@ -60,7 +57,10 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
         import asyncio
 
         from streamkeep.registry.server import serving
+        from streamkeep_common.platforms import raise_open_file_limit
 
+        log_as_service()
+        raise_open_file_limit()
         async with serving(cluster.client, options) as url:
             if invocation.is_data:
                 emit(invocation, {"url": url})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from http import HTTPStatus
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from starlette.datastructures import MutableHeaders
@@ -10,7 +10,10 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from streamctl.console.sessions import Session, Sessions, is_same_token
+from streamctl.console.sessions import Session, is_same_token
+from streamctl.console.visit import Console
+from streamkeep.web.audit import Call
+from streamkeep.web.refusals import RefusalError
 
 LOGIN_PATH = "/login"
 STATIC_PREFIX = "/static/"
@@ -29,6 +32,7 @@ SECURITY_HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cross-Origin-Opener-Policy": "same-origin",
 }
+_HSTS = {"Strict-Transport-Security": "max-age=31536000"}
 
 
 def cookie_name(origin: str, root: str) -> str:
@@ -39,30 +43,34 @@ def cookie_name(origin: str, root: str) -> str:
     return f"{prefix if parts.scheme == 'https' else ''}streamkeep-{parts.port or parts.scheme}{path}"
 
 
-class Guard:
-    """Rejects requests that have an unexpected Host header, have no session, or may be cross-site forgeries.
+def is_change(request: Request) -> bool:
+    return request.method == "POST" and request.scope["path"] not in READ_ONLY_POSTS
 
-    For an accepted request, it sets `origin`, `session` and `form` in the request's state. `origins` maps
-    each accepted Host header to its origin.
+
+class Guard:
+    """Rejects requests that have an unexpected Host header or no valid session, or may be forgeries.
+
+    For an accepted request, it sets `origin`, `call`, `session` and `form` in the request's state.
 
     `root` is the path under which the console is served. It is removed from a request that still has it, and
     added to every redirect, so that the routes need not know it.
     """
 
-    def __init__(
-        self, app: ASGIApp, sessions: Sessions, origins: Mapping[str, str], *, read_only: bool, root: str
-    ) -> None:
+    def __init__(self, app: ASGIApp, console: Console) -> None:
+        options = console.options
         self._app = app
-        self._sessions = sessions
-        self._origins = origins
-        self._read_only = read_only
-        self._root = root
+        self._sessions = console.sessions
+        self._front = console.front
+        self._origins = options.origins(console.port)
+        self._read_only = options.read_only
+        self._root = options.root
+        self._headers = SECURITY_HEADERS | (_HSTS if options.hsts else {})
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
-                headers.update(SECURITY_HEADERS)
+                headers.update(self._headers)
                 for name in ("location", "hx-redirect"):
                     if self._root and name in headers:
                         headers[name] = (
@@ -90,17 +98,35 @@ class Guard:
         session_id = request.cookies.get(cookie_name(origin, self._root), "")
         session = self._sessions.find(session_id, is_activity=is_activity)
         is_public = path == LOGIN_PATH or (path.startswith(STATIC_PREFIX) and not is_post)
-        if session is None and not is_public:
-            return _to_login(request)
+        request.state.call = Call(request.client.host if request.client else "", f"{request.method} {path}")
+        if not is_public and (refusal := await self._check_session(request, session)):
+            return refusal
         request.state.origin, request.state.session, request.state.form = origin, session, {}
         return await self._check_post(request, None if is_public else session) if is_post else None
+
+    async def _check_session(self, request: Request, session: Session | None) -> Response | None:
+        """Ask the cluster whether it still accepts the user. If it is down, only changes are refused."""
+        if session is None:
+            return _to_login(request)
+        if self._front is None or session.visitor is None:
+            return None
+        try:
+            await self._front.admit(
+                session.visitor.credentials, request.state.call, max_age_s=0, in_outage=not is_change(request)
+            )
+        except RefusalError as error:
+            if error.status != HTTPStatus.UNAUTHORIZED:
+                return PlainTextResponse(str(error), error.status)
+            await self._sessions.end(session)
+            return _to_login(request)
+        return None
 
     async def _check_post(self, request: Request, session: Session | None) -> Response | None:
         """Read a POST request's form and check its CSRF token. Return an error response if it is invalid.
 
         `session` is None for the login form, which has no CSRF token yet.
         """
-        if self._read_only and request.scope["path"] not in READ_ONLY_POSTS:
+        if self._read_only and is_change(request):
             return PlainTextResponse("This console is read-only.", 403)
         limit_bytes = MAX_LOGIN_FORM_BYTES if session is None else MAX_FORM_BYTES
         body = bytearray()

@@ -8,11 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from streamkeep.security import ClientSecurity
 from streamkeep.web.addresses import is_loopback
+from streamkeep.web.options import FrontOptions
 
 DEFAULT_PORT = 7100
 _DEFAULT_PORTS = {"http": 80, "https": 443}
@@ -20,7 +20,7 @@ _ROOT = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?")
 
 
 @dataclass(frozen=True, slots=True)
-class ConsoleOptions:
+class ConsoleOptions(FrontOptions):
     """How a console listens, and who may use it. Raises ValueError for a combination that is not safe.
 
     `name` identifies the cluster on every page. `security` has the console's own credentials. A `port` of
@@ -36,18 +36,18 @@ class ConsoleOptions:
     login: bool = False
     read_only: bool = False
     sql: bool = True
-    https_certificate_file: Path | None = None
-    https_key_file: Path | None = None
     registry: Mapping[str, str] = field(default_factory=dict)
     """The options of the schema registry through which records are decoded, if there is one."""
     bind: str | None = None
     """A wildcard address to listen on instead of `host`, for a development cluster that is itself open on it.
     Browsers still need the link, and must reach the console at `host`, as through a published port."""
+    hsts: bool = False
 
     def __post_init__(self) -> None:
         public = urlsplit(origin_of(self.public_url)) if self.public_url else None
-        if bool(self.https_certificate_file) != bool(self.https_key_file):
-            raise ValueError("--https-certificate-file and --https-key-file must be given together")
+        FrontOptions.__post_init__(self)
+        if self.hsts and not (self.https_certificate_file or (public and public.scheme == "https")):
+            raise ValueError("--hsts needs --https-certificate-file, or an https:// address in --public-url")
         if not self.login:
             for host in (self.host, *([public.hostname or ""] if public else [])):
                 if not is_loopback(host):

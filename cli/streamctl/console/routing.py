@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.types import Receive, Scope, Send
 
-from streamctl.console.guard import LOGIN_PATH
+from streamctl.console.guard import LOGIN_PATH, is_change
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
@@ -21,6 +22,11 @@ FAILURES = (CommandError, StreamkeepError, TimeoutError, ValueError)
 """The errors that are shown to the user. The SDK and the parsers raise ValueError for invalid input."""
 PAGE_TIMEOUT_S = 15.0
 _STATUSES = {ExitCode.NOT_FOUND: 404, ExitCode.UNAVAILABLE: 503}
+_AUDITED = (
+    *("subject", "version", "permanent", "level", "name", "id", "topic", "destination", "setting", "verb"),
+    *("principal", "operation", "resource_type"),
+)
+"""The fields that say what a form changes. Others may hold records or secrets."""
 
 Values = dict[str, Any]
 
@@ -116,7 +122,8 @@ def describe_failure(error: Exception) -> tuple[int, str]:
 async def respond(visit: Visit, handler: Handler) -> Response:
     """Run a request handler. If it fails, return an error page or, for htmx, an error message."""
     try:
-        return await handler(visit)
+        with _audited(visit):
+            return await handler(visit)
     except FAILURES as error:
         if isinstance(error, AuthenticationFailedError) and visit.session.is_personal:
             await visit.console.sessions.end(visit.session)
@@ -125,6 +132,27 @@ async def respond(visit: Visit, handler: Handler) -> Response:
     if visit.is_fragment and "console-refresh" not in visit.request.headers:
         return HTMLResponse(visit.render("parts/failure.html", message=message), status)
     return _page(visit, "error.html", {"status": status, "message": message}, status)
+
+
+@contextmanager
+def _audited(visit: Visit) -> Iterator[None]:
+    """Write an audit event if the block is denied or may have changed something."""
+    outcome, denial = "unknown", ""
+    try:
+        yield
+        outcome = "ok"
+    except FAILURES as error:
+        status, message = describe_failure(error)
+        outcome = HTTPStatus(status).name if status < 500 else outcome
+        denial = message if status == 403 else ""
+        raise
+    finally:
+        audit = visit.console.audit
+        if audit is not None and denial:
+            audit.denied(visit.call, visit.session.identity, denial)
+        elif audit is not None and is_change(visit.request):
+            fields = {name: visit.text(name) for name in _AUDITED if visit.text(name)}
+            audit.changed(visit.call, visit.session.identity, fields, outcome)
 
 
 def redirect(visit: Visit, url: str) -> Response:
@@ -209,9 +237,10 @@ class _UpdateStream(Response):
             await send({"type": "http.response.body", "body": line, "more_body": True})
 
         try:
-            async with aclosing(self._updates) as updates:
-                async for update in updates:
-                    await send_one(update)
+            with _audited(self._visit):
+                async with aclosing(self._updates) as updates:
+                    async for update in updates:
+                        await send_one(update)
         except FAILURES as error:
             html = self._visit.render("parts/failure.html", message=describe_failure(error)[1])
             await send_one(Update("progress", html))

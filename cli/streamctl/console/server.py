@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import uvicorn
 from starlette.applications import Starlette
@@ -22,11 +22,14 @@ from streamctl.console.pages import NAVIGATION, SECTIONS, sql
 from streamctl.console.rendering import environment
 from streamctl.console.routing import Endpoint, respond
 from streamctl.console.sampler import Sampler
-from streamctl.console.sessions import OneTimeLink, Sessions
+from streamctl.console.sessions import MAX_SESSIONS, OneTimeLink, Sessions
 from streamctl.console.visit import Console, Link, Visit
 from streamctl.errors import CommandError, ExitCode
-from streamkeep.web.logins import UNAUTHENTICATED, LoginAttempts
+from streamkeep.web.audit import Audit
+from streamkeep.web.front import Front
+from streamkeep.web.logins import UNAUTHENTICATED
 from streamkeep.web.serving import http_server, listen, running
+from streamkeep.web.visitors import Visitors
 
 
 @asynccontextmanager
@@ -43,8 +46,10 @@ async def serving(
         raise CommandError(
             "--login needs a cluster that authenticates, and credentials for the console", ExitCode.USAGE
         )
-    with _listen(options) as listener:
+    async with AsyncExitStack() as stack:
+        listener = stack.enter_context(_listen(options))
         port = listener.getsockname()[1]
+        front, audit = _front(cluster, options, stack)
         origins, clock = options.origins(port), cluster.client.clock
         console = Console(
             options,
@@ -54,20 +59,34 @@ async def serving(
             Sampler(cluster),
             Sessions(clock),
             OneTimeLink(next(iter(origins.values())) + options.root, on_new_link),
-            LoginAttempts(clock),
+            front,
+            audit,
             environment(options.root),
             _navigation(options),
         )
-        guarded = Guard(
-            _application(console), console.sessions, origins, read_only=options.read_only, root=options.root
-        )
-        server = _server(guarded, options)
+        server = _server(Guard(_application(console), console), options)
         await console.sampler.sample()
-        async with running(server, listener, console.sampler.run(), console.sessions.run()):
-            try:
-                yield console
-            finally:
-                await console.sessions.end_all()
+        work = [console.sampler.run(), console.sessions.run(), *([front.run()] if front else [])]
+        await stack.enter_async_context(running(server, listener, *work))
+        stack.push_async_callback(console.sessions.end_all)
+        yield console
+
+
+def _front(
+    cluster: Cluster, options: ConsoleOptions, stack: AsyncExitStack
+) -> tuple[Front | None, Audit | None]:
+    """A console on its user's own machine has no logins, and audits only on request."""
+    front = audit = None
+    clock, timeout_s = cluster.client.clock, cluster.client.request_timeout_s
+    if options.login or options.audit_log:
+        audit = Audit("console", clock, options.audit_log)
+        stack.push_async_callback(audit.close)
+    if options.login and audit and (tls := options.security.tls):
+        # The spare place lets a login reach the limit on sessions, which may end the user's oldest.
+        visitors = Visitors(options.bootstrap, tls, clock, timeout_s=timeout_s, limit=MAX_SESSIONS + 1)
+        front = Front(clock, visitors, audit)
+        stack.push_async_callback(front.close)
+    return front, audit
 
 
 def _navigation(options: ConsoleOptions) -> list[Link]:
@@ -91,7 +110,7 @@ def _application(console: Console) -> ASGIApp:
 
 def _server(app: ASGIApp, options: ConsoleOptions) -> uvicorn.Server:
     try:
-        return http_server(app, options.https_certificate_file, options.https_key_file)
+        return http_server(app, options)
     except OSError as error:
         raise CommandError(
             f"the HTTPS certificate and key cannot be loaded: {error}", ExitCode.USAGE

@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
@@ -14,6 +15,7 @@ from streamctl.console.snapshot import Scope
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.problems import Problem
 from streamkeep.security import ClientSecurity
+from streamkeep.web.visitors import Identity, Visitor
 from streamkeep_common.seams import Clock
 
 IDLE_TIMEOUT_S = 30 * 60
@@ -54,7 +56,7 @@ class Recent(Generic[V]):
 class Session:
     """One browser's session with the console.
 
-    `is_personal` means that a user logged in, and that the session has its own client with that user's
+    `is_personal` means that a user logged in, and that the session holds a `visitor` with that user's
     credentials. Any other session uses the console's credentials, and never expires.
     """
 
@@ -62,6 +64,8 @@ class Session:
     cluster: Cluster
     security: ClientSecurity = field(repr=False)
     is_personal: bool
+    visitor: Visitor | None = None
+    resources: AsyncExitStack = field(default_factory=AsyncExitStack)
     id: str = field(default_factory=new_token, repr=False)
     csrf_token: str = field(default_factory=new_token, repr=False)
     opened_s: float = 0.0
@@ -76,6 +80,10 @@ class Session:
     """The time of a snapshot, the workloads' problems that this user may see, and what was not checked."""
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
+
+    @property
+    def identity(self) -> Identity:
+        return Identity(self.principal, "link") if self.visitor is None else self.visitor.identity
 
 
 class Sessions:
@@ -111,11 +119,10 @@ class Sessions:
         return session
 
     async def end(self, session: Session) -> None:
-        """End a session, stop its streaming responses, and close its own cluster connection, if any."""
+        """End a session, stop its streaming responses, and release its cluster connection, if any."""
         self._open.pop(session.id, None)
         session.ended.set()
-        if session.is_personal:
-            await session.cluster.client.close()
+        await session.resources.aclose()
 
     async def end_all(self) -> None:
         for session in list(self._open.values()):
@@ -131,7 +138,8 @@ class Sessions:
     def _has_expired(self, session: Session) -> bool:
         now_s = self._clock.monotonic()
         is_over = now_s - session.active_s > IDLE_TIMEOUT_S or now_s - session.opened_s > MAX_AGE_S
-        return session.is_personal and is_over
+        is_revoked = session.visitor is not None and session.visitor.ended.is_set()
+        return session.is_personal and (is_over or is_revoked)
 
 
 class OneTimeLink:

@@ -7,15 +7,14 @@ that may be another product. So it applies the cluster's ACLs on subjects itself
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Callable
 
 from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import registry_admin
 from streamctl.errors import CommandError
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
-from streamkeep_common.authorization.authorizer import Authorizer
-from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, READ, SUBJECT
+from streamkeep.web.subjects import allows, is_super_user, subject_rules
+from streamkeep_common.authorization.terms import READ
 
 May = Callable[[str, str], bool]
 """Returns whether the user may perform an operation on a subject, or with "" on the whole registry."""
@@ -25,22 +24,17 @@ async def subject_access(visit: Visit) -> May:
     """Return the user's current rights. Raises if the cluster cannot tell them."""
     if not visit.session.is_personal:
         return _always
-    admin, principal = visit.console.cluster.admin, visit.session.principal
+    admin, who = visit.console.cluster.admin, visit.session.identity
     try:
-        decision = await admin.check_access(principal, DESCRIBE, CLUSTER)
-        if decision.allowed and decision.acl is None:  # A super user.
+        if await is_super_user(admin, who.principal):
             return _always
-        acls = await admin.list_acls()
+        rules = await subject_rules(admin)
     except (AuthenticationFailedError, AuthorizationFailedError) as error:
         raise CommandError(f"the console itself cannot read the ACLs on subjects: {error.message}") from error
-    by_principal = defaultdict(list)
-    for each in acls:
-        by_principal[each.principal].append(each)
-    rules, host = Authorizer(dict(by_principal)), visit.request.client.host if visit.request.client else ""
 
     def may(operation: str, subject: str) -> bool:
         name = subject.removeprefix(":.:")  # Registries take this for the default context.
-        return rules.decide(principal, host, operation, SUBJECT if name else CLUSTER, name).allowed
+        return allows(rules, who, visit.call.address, operation, name)
 
     return may
 

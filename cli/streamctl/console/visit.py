@@ -24,7 +24,8 @@ from streamctl.escaping import escape_text
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
-from streamkeep.web.logins import LoginAttempts
+from streamkeep.web.audit import Audit, Call
+from streamkeep.web.front import Front
 
 _MAX_DIGITS = 18
 
@@ -70,7 +71,9 @@ class Console:
     sampler: Sampler
     sessions: Sessions
     link: OneTimeLink
-    attempts: LoginAttempts
+    front: Front | None
+    """Checks the credentials of users, if they log in."""
+    audit: Audit | None
     templates: Environment
     navigation: Sequence[Link]
     queries: Slots = field(default_factory=lambda: Slots(2, "queries or searches"))
@@ -95,6 +98,7 @@ class Visit:
         self.section = section
         self.query: Mapping[str, str] = dict(request.query_params)
         self.form: Mapping[str, str] = request.state.form
+        self.call: Call = request.state.call
         self.notes: list[str] = []
         self.now_s = console.cluster.client.clock.now_ms() / 1_000
 

@@ -11,14 +11,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from streamkeep.registry.access import ANYONE, Gate
+from streamkeep.registry.access import ANYONE, Caller, Gate
 from streamkeep.registry.checker import CheckerUnavailableError
 from streamkeep.registry.errors import Code, RequestError
 from streamkeep.registry.requests import Request
-from streamkeep.registry.routes import Text, find_route
+from streamkeep.registry.routes import Route, Text, find_route
 from streamkeep.registry.service import Registry
 from streamkeep.schema_formats import MAX_SCHEMA_BYTES, InvalidSchemaError
-from streamkeep.web.addresses import is_loopback
+from streamkeep.web.addresses import host_name, is_loopback
+from streamkeep.web.audit import Audit, Call
+from streamkeep.web.refusals import RefusalError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
 
@@ -32,6 +34,7 @@ MAX_HELD_BYTES = 64 * MIB
 _BODY_TIMEOUT_S = 30.0
 _JSON_TYPES = (MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
 _MAX_PARAMETERS = 50
+_FRONT_CODES = {each.status: each for each in (Code.UNAUTHENTICATED, Code.TOO_MANY_LOGINS, Code.UNAVAILABLE)}
 
 Message = Mapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -42,9 +45,17 @@ class Application:
     no web page can reach the registry by pointing its own name at this machine.
     """
 
-    def __init__(self, registry: Registry, gate: Gate | None = None, *, is_local: bool = False) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        gate: Gate | None = None,
+        *,
+        is_local: bool = False,
+        audit: Audit | None = None,
+    ) -> None:
         self._registry = registry
         self._gate = gate
+        self._audit = audit
         self._is_local = is_local
         self._held_bytes = 0
 
@@ -76,23 +87,36 @@ class Application:
         self._check_origin(headers)
         segments, query = _target(scope)
         route, path = find_route("GET" if scope["method"] == "HEAD" else scope["method"], segments)
+        call = Call((scope.get("client") or [""])[0], f"{route.method} {scope['raw_path'].decode()}")
         caller = ANYONE
         if self._gate is not None and not route.is_public:
-            address = (scope.get("client") or [""])[0]
-            caller = await self._gate.admit(
-                headers.get("authorization", ""), address, is_by_id=route.is_by_id
-            )
+            caller = await self._gate.admit(headers.get("authorization", ""), call, is_by_id=route.is_by_id)
         if route.method in ("POST", "PUT"):
             _check_media_type(headers)
             await self._read(receive, body)
-        return await route.handler(self._registry, Request(path, query, bytes(body)), caller)
+        return await self._handle(route, Request(path, query, bytes(body)), caller, call)
+
+    async def _handle(self, route: Route, request: Request, caller: Caller, call: Call) -> Any:
+        """Run the route, and audit it if it is denied or may have changed something."""
+        answer, outcome, denial = None, "unknown", ""
+        try:
+            answer, outcome = await route.handler(self._registry, request, caller), "ok"
+        except Exception as error:
+            refusal = _refusal(error)
+            outcome = refusal.code.name if refusal.code.status < 500 else outcome
+            denial = str(refusal) if refusal.code == Code.FORBIDDEN else ""
+            raise refusal from None
+        finally:
+            if self._audit is not None and denial:
+                self._audit.denied(call, caller.identity, denial)
+            elif self._audit is not None and route.is_change:
+                self._audit.changed(call, caller.identity, _audited(request, answer), outcome)
+        return answer
 
     def _check_origin(self, headers: Mapping[str, str]) -> None:
         if "origin" in headers:
             raise RequestError(Code.FORBIDDEN, "The registry does not serve requests from web pages.")
-        host = headers.get("host", "localhost").lower()
-        name = host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
-        if self._is_local and not is_loopback(name):
+        if self._is_local and not is_loopback(host_name(headers.get("host", "localhost"))):
             raise RequestError(
                 Code.MISDIRECTED,
                 "The registry serves only localhost and loopback addresses, unless it runs with --login or "
@@ -129,6 +153,13 @@ def _target(scope: Message) -> tuple[list[str], list[tuple[str, str]]]:
     return segments, query
 
 
+def _audited(request: Request, answer: Any) -> dict[str, str]:
+    """Return what an audit event shows of a change: its target, and the resulting version, level or mode."""
+    flags = {name: request.query[name] for name in ("permanent", "force") if name in request.query}
+    results = {name: str(value) for name, value in answer.items()} if isinstance(answer, dict) else {}
+    return {**request.path, **flags, **results}
+
+
 def _check_media_type(headers: Mapping[str, str]) -> None:
     media_type = headers.get("content-type", MEDIA_TYPE).partition(";")[0].strip().lower()
     if media_type not in (*_JSON_TYPES, "application/octet-stream"):
@@ -140,6 +171,8 @@ def _check_media_type(headers: Mapping[str, str]) -> None:
 def _refusal(error: Exception) -> RequestError:
     if isinstance(error, RequestError):
         return error
+    if isinstance(error, RefusalError):
+        return RequestError(_FRONT_CODES[error.status], str(error))
     if isinstance(error, InvalidSchemaError):
         return RequestError(Code.INVALID_SCHEMA, f"Invalid schema: {error}")
     if isinstance(error, CheckerUnavailableError):

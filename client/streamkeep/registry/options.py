@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from pathlib import Path
 
 from streamkeep.security import Tls
 from streamkeep.web.addresses import is_loopback
+from streamkeep.web.options import FrontOptions
 
 DEFAULT_PORT = 8081
 
@@ -20,7 +20,7 @@ class Login:
 
 
 @dataclass(frozen=True, slots=True)
-class RegistryOptions:
+class RegistryOptions(FrontOptions):
     """How a registry listens, and who may use it. Raises ValueError for a combination that is not safe.
 
     With `login`, callers give the cluster's credentials and its ACLs apply. `insecure` lets anyone who can
@@ -29,14 +29,11 @@ class RegistryOptions:
 
     host: str = "127.0.0.1"
     port: int = DEFAULT_PORT
-    https_certificate_file: Path | None = None
-    https_key_file: Path | None = None
     login: Login | None = None
     insecure: bool = False
 
     def __post_init__(self) -> None:
-        if bool(self.https_certificate_file) != bool(self.https_key_file):
-            raise ValueError("--https-certificate-file and --https-key-file must be given together")
+        FrontOptions.__post_init__(self)
         if self.login and self.insecure:
             raise ValueError("give either --login or --insecure, not both")
         if is_loopback(self.host) or self.insecure:

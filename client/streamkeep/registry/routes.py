@@ -35,6 +35,7 @@ class Route(NamedTuple):
     """Whether it needs no credentials."""
     is_by_id: bool
     """Whether it is served during an outage, to callers who were admitted before."""
+    is_change: bool
 
 
 ROUTES: list[Route] = []
@@ -56,11 +57,13 @@ def find_route(method: str, segments: Sequence[str]) -> tuple[Route, dict[str, s
 
 
 def _route(
-    method: str, *paths: str, public: bool = False, by_id: bool = False
+    method: str, *paths: str, public: bool = False, by_id: bool = False, only_reads: bool = False
 ) -> Callable[[Handler], Handler]:
     def add(handler: Handler) -> Handler:
+        is_change = method != "GET" and not only_reads
         ROUTES.extend(
-            Route(method, tuple(filter(None, each.split("/"))), handler, public, by_id) for each in paths
+            Route(method, tuple(filter(None, each.split("/"))), handler, public, by_id, is_change)
+            for each in paths
         )
         return handler
 
@@ -146,7 +149,7 @@ async def _subjects(registry: Registry, request: Request, caller: Caller) -> Any
     return request.page([each for each in listed if not (only_deleted and state.versions(each))])
 
 
-@_route("POST", "/subjects/{subject}")
+@_route("POST", "/subjects/{subject}", only_reads=True)
 async def _look_up(registry: Registry, request: Request, caller: Caller) -> Any:
     offer = _offer(request, caller, READ)._replace(id=0, number=0)
     version, schema = await registry.look_up(offer, deleted=request.flag("deleted"))
@@ -225,6 +228,7 @@ async def _delete_version(registry: Registry, request: Request, caller: Caller) 
     "POST",
     "/compatibility/subjects/{subject}/versions",
     "/compatibility/subjects/{subject}/versions/{version}",
+    only_reads=True,
 )
 async def _compatibility(registry: Registry, request: Request, caller: Caller) -> Any:
     offer, is_verbose = _offer(request, caller, READ)._replace(id=0, number=0), request.flag("verbose")

@@ -16,11 +16,16 @@ from streamkeep.registry.errors import PortInUseError, StartError
 from streamkeep.registry.options import Login, RegistryOptions
 from streamkeep.registry.service import Registry
 from streamkeep.registry.store import Store
-from streamkeep.security import Credentials
-from streamkeep.web.logins import UNAUTHENTICATED, logged_in
+from streamkeep.web.audit import Audit
+from streamkeep.web.front import Front
+from streamkeep.web.logins import UNAUTHENTICATED
 from streamkeep.web.serving import http_server, listen, running
+from streamkeep.web.visitors import Visitors
 from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_common.image import SUBJECT_ACLS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL
+
+_MAX_VISITORS = 500
+"""Further callers are served too, but have to log in to the cluster again."""
 
 
 @asynccontextmanager
@@ -34,17 +39,21 @@ async def serving(client: Client, options: RegistryOptions) -> AsyncIterator[str
         listener = stack.enter_context(_listen(options))
         await _check_cluster(client, options)
         store, checker = Store(client), ProcessChecker()
-        gate = None if options.login is None else _gate(client, options.login)
-        for each in (store, checker, gate):
+        audit = Audit("registry", client.clock, options.audit_log)
+        front = None if options.login is None else _front(client, options.login, audit)
+        gate = None if front is None else Gate(client, front)
+        for each in (audit, store, checker, front, gate):
             if each is not None:
                 stack.push_async_callback(each.close)
-        application = Application(Registry(store, checker), gate, is_local=not (gate or options.insecure))
+        is_local = not (gate or options.insecure)
+        application = Application(Registry(store, checker), gate, is_local=is_local, audit=audit)
         try:
-            server = http_server(application, options.https_certificate_file, options.https_key_file)
+            server = http_server(application, options)
         except OSError as error:
             raise StartError(f"the HTTPS certificate and key cannot be loaded: {error}") from None
         await store.open()
-        await stack.enter_async_context(running(server, listener, store.follow()))
+        work = [store.follow(), *([front.run()] if front else [])]
+        await stack.enter_async_context(running(server, listener, *work))
         host = f"[{options.host}]" if ":" in options.host else options.host
         yield f"http{'s' * bool(options.https_certificate_file)}://{host}:{listener.getsockname()[1]}"
 
@@ -64,13 +73,10 @@ async def _check_cluster(client: Client, options: RegistryOptions) -> None:
         await admin.list_acls()  # Fail now if the registry's role is missing.
 
 
-def _gate(client: Client, login: Login) -> Gate:
-    async def log_in(credentials: Credentials) -> str:
-        own, principal = await logged_in(login.bootstrap, login.tls, credentials, client.request_timeout_s)
-        await own.close()
-        return principal
-
-    return Gate(client, log_in)
+def _front(client: Client, login: Login, audit: Audit) -> Front:
+    clock, timeout_s = client.clock, client.request_timeout_s
+    visitors = Visitors(login.bootstrap, login.tls, clock, timeout_s=timeout_s, limit=_MAX_VISITORS)
+    return Front(clock, visitors, audit)
 
 
 def _listen(options: RegistryOptions) -> socket.socket:

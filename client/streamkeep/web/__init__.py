@@ -1,1 +1,1 @@
-"""What the HTTP servers of the console and the schema registry share. It is not public API."""
+"""The front of the console, the schema registry and the gateway. It is not public API."""

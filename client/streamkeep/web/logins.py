@@ -1,79 +1,77 @@
-"""Verifies a visitor's credentials by logging in to the cluster with them, and limits failed logins."""
+"""Reads a caller's credentials from a header, and limits failed logins."""
 
 from __future__ import annotations
 
+import base64
 from collections import Counter
-from contextlib import AsyncExitStack
-from dataclasses import replace
+from http import HTTPStatus
 
-from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.security import Credentials, Tls
-from streamkeep_common.errors import UnsupportedFeatureError
+from streamkeep.security import Credentials, Password, Token
+from streamkeep.web.refusals import RefusalError
 from streamkeep_common.seams import Clock
 
 UNAUTHENTICATED = ("", "none", "anonymous")
 """The mechanisms that WhoAmI reports when the cluster has not checked the caller."""
 MAX_USER_LENGTH = 128
 ATTEMPT_WINDOW_S = 60
+MAX_ATTEMPTS_PER_SECRET = 5
 MAX_ATTEMPTS_PER_USER = 5
 MAX_ATTEMPTS_PER_ADDRESS = 30
 MAX_ATTEMPTS = 600
 
 
-def without_identity(tls: Tls) -> Tls:
-    """Return TLS settings that trust the same CA, but never present the server's own client certificate."""
-    return replace(tls, certificate_file=None, key_file=None)
-
-
-async def logged_in(
-    bootstrap: str, tls: Tls, credentials: Credentials, timeout_s: float
-) -> tuple[Client, str]:
-    """Return a client with a visitor's credentials, which the caller must close, and its principal.
-
-    Raises AuthenticationFailedError if the cluster refuses them.
-    """
-    timeout_ms = round(timeout_s * 1_000)
-    async with AsyncExitStack() as on_failure:
-        client = Client(
-            bootstrap, request_timeout_ms=timeout_ms, tls=without_identity(tls), credentials=credentials
-        )
-        await on_failure.enter_async_context(client)
-        caller = await ClusterAdmin(client, request_timeout_ms=timeout_ms).who_am_i()
-        if caller.mechanism not in ("scram", "oidc"):
-            raise UnsupportedFeatureError(
-                "cannot log in, because the cluster does not check passwords or tokens",
-                advice="Enable the mechanism scram or oidc on the coordinators.",
-            )
-        on_failure.pop_all()
-    return client, caller.principal
+def credentials_in(authorization: str) -> Credentials:
+    """Parse an Authorization header. Raises RefusalError."""
+    scheme, _, value = authorization.partition(" ")
+    try:
+        if scheme.lower() == "bearer" and value.strip() and value.isascii() and value.isprintable():
+            return Token(value.strip())
+        if scheme.lower() == "basic":
+            user, _, password = base64.b64decode(value.strip(), validate=True).decode().partition(":")
+            if password and 0 < len(user) <= MAX_USER_LENGTH:
+                return Password(user, password)
+    except ValueError:
+        raise RefusalError(HTTPStatus.UNAUTHORIZED, "The Authorization header is malformed.") from None
+    raise RefusalError(
+        HTTPStatus.UNAUTHORIZED, "Give a user and password of the cluster (Basic), or a token (Bearer)."
+    )
 
 
 class LoginAttempts:
-    """Limits the number of failed logins per minute: for each user, for each client address, and in total."""
+    """Limits the number of failed logins per minute: for each user, for each client address, and in total.
+
+    Repeating a wrong secret is no new guess, so it counts only against that secret. A client with a stale
+    password thus locks out nobody else.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._window_s = clock.monotonic()
         self._counts: Counter[tuple[str, str]] = Counter()
 
-    def admit(self, user: str, address: str) -> bool:
-        """Return whether a login attempt is within the limits. `user` is empty for a login with a token.
+    def admit(self, user: str, address: str, digest: str = "") -> bool:
+        """Return whether a login attempt is within the limits.
 
-        An admitted attempt counts as failed until `succeeded` is called for it.
+        `user` is empty for a login with a token, and `digest` identifies the credentials. An admitted attempt
+        counts as failed until `succeeded` is called for it.
         """
         if self._clock.monotonic() - self._window_s >= ATTEMPT_WINDOW_S:
             self._window_s = self._clock.monotonic()
             self._counts.clear()
-        limits = self._limits(user, address)
+        limits = _limits(user, address, digest, is_repeated=self._counts["secret", digest] > 0)
         if any(self._counts[key] >= limit for key, limit in limits.items()):
             return False
         self._counts.update(limits.keys())
         return True
 
-    def succeeded(self, user: str, address: str) -> None:
-        self._counts -= Counter(self._limits(user, address).keys())
+    def succeeded(self, user: str, address: str, digest: str = "") -> None:
+        limits = _limits(user, address, digest, is_repeated=self._counts["secret", digest] > 1)
+        self._counts -= Counter(limits.keys())
 
-    def _limits(self, user: str, address: str) -> dict[tuple[str, str], int]:
-        limits = {("all", ""): MAX_ATTEMPTS, ("address", address): MAX_ATTEMPTS_PER_ADDRESS}
-        return limits | ({("user", user): MAX_ATTEMPTS_PER_USER} if user else {})
+
+def _limits(user: str, address: str, digest: str, *, is_repeated: bool) -> dict[tuple[str, str], int]:
+    limits = {("secret", digest): MAX_ATTEMPTS_PER_SECRET} if digest else {}
+    if not is_repeated:
+        limits |= {("all", ""): MAX_ATTEMPTS, ("address", address): MAX_ATTEMPTS_PER_ADDRESS}
+        limits |= {("user", user): MAX_ATTEMPTS_PER_USER} if user else {}
+    return limits

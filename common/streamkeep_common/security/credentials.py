@@ -27,7 +27,7 @@ class UnusableSecretError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Password:
-    """Log in as `user` by SCRAM-SHA-256, which never sends the password itself.
+    """Log in as `user` by SCRAM, which never sends the password itself.
 
     Give either `password` or `file`. A file is read at each login, so it may change while the program runs.
     """

@@ -7,7 +7,6 @@ import http.client
 import json
 import logging
 import math
-import ssl
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -18,6 +17,7 @@ import jwt
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Clock, RpcError, Status
+from streamkeep_common.seams.tls.building import tls_context
 from streamkeep_common.security.credentials import read_token_file
 from streamkeep_common.settings.issuers import HTTPS_URL, IssuerSettings
 from streamkeep_common.tasks import start_task
@@ -174,7 +174,7 @@ def _fetch(address: str, settings: IssuerSettings) -> bytes:
     Redirects are not followed, because one could lead to plaintext or send the bearer token to another host.
     """
     url = urlsplit(address)
-    context = ssl.create_default_context(cafile=settings.jwks_ca_file or None)
+    context = tls_context(ca_file=settings.jwks_ca_file or None)
     headers = {"User-Agent": "streamkeep"}
     if settings.jwks_token_file:
         headers["Authorization"] = f"Bearer {read_token_file(settings.jwks_token_file)}"

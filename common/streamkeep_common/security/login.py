@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import math
+import secrets
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final, Protocol
+from types import ModuleType
+from typing import Final, Protocol
 
 from streamkeep_common.methods import LOGIN, WHO_AM_I
 from streamkeep_common.seams import Channel, ClientStream, Clock, Headers, RpcError, Status
@@ -67,9 +69,7 @@ class _PasswordLogin:
         user, stream = self._password.user, channel.open(LOGIN)
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                return await _exchange(
-                    self._scramp.ScramClient([scram.MECHANISM], user, self._read()), stream
-                )
+                return await _exchange(self._scramp, user, self._read(), stream)
         except (ValueError, self._scramp.ScramException) as error:
             raise RpcError(Status.UNAUTHENTICATED, f"cannot log in as {user!r}: {error}") from None
         except TimeoutError:
@@ -100,16 +100,24 @@ class _PasswordLogin:
         return password
 
 
-async def _exchange(client: Any, stream: _Stream) -> str:
-    client.set_server_first((await _ask(stream, client.get_client_first())).scram)
-    last = await _ask(stream, client.get_client_final())
-    client.set_server_final(last.scram)
-    return _SESSION + last.session
+async def _exchange(scramp: ModuleType, user: str, password: str, stream: _Stream) -> str:
+    """Answer the SCRAM-SHA-256 challenge, and then the SCRAM-SHA-512 one if the server sends it."""
+    nonce = secrets.token_hex(16)
+    clients = [scramp.ScramClient([each], user, password, c_nonce=nonce) for each in scram.HASHES]
+    (first,) = {each.get_client_first() for each in clients}
+    response = await _ask(stream, LoginRequest(scram=first, offers_sha_512=True))
+    for client in clients:
+        client.set_server_first(response.scram)
+        response = await _ask(stream, LoginRequest(scram=client.get_client_final()))
+        if response.session:
+            client.set_server_final(response.scram)
+            return _SESSION + response.session
+    raise ValueError("the server issued no session")
 
 
-async def _ask(stream: _Stream, message: str) -> LoginResponse:
+async def _ask(stream: _Stream, request: LoginRequest) -> LoginResponse:
     with suppress(RpcError):  # the stream has ended, and `receive` raises the server's reason
-        await stream.send(LoginRequest(scram=message))
+        await stream.send(request)
     response = await stream.receive()
     if response is None:
         raise RpcError(Status.UNAVAILABLE, "the server closed the stream before the login completed")

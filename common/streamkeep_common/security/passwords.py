@@ -59,9 +59,17 @@ class Passwords:
 
         Raises RefusedError or RpcError.
         """
-        exchange = self.begin(scram.MECHANISM, await _next_message(stream))
-        await stream.send(LoginResponse(scram=exchange.challenge))
-        signature, _ = await self.finish(exchange, await _next_message(stream))
+        first = await _next_request(stream)
+        exchange = self.begin(scram.MECHANISM, first.scram)
+        tried, signature = exchange.verifier, await _challenge(stream, exchange)
+        # Everyone who fails is challenged again, or the second challenge would reveal that a user exists.
+        if signature is None and first.offers_sha_512:
+            exchange = self.begin(scram.SHA_512, first.scram)
+            signature = await _challenge(stream, exchange)
+            if self._stored(scram.MECHANISM, exchange.user):
+                signature = None
+        if signature is None:
+            await self._refuse(scram.MECHANISM, exchange.user, tried)
         session = self._session(exchange.user, exchange.verifier, self._clock.now_ms() + SESSION_MS)
         return LoginResponse(scram=signature, session=session)
 
@@ -90,7 +98,7 @@ class Passwords:
         Raises RefusedError or RpcError.
         """
         self._check_loaded()
-        mechanism = next((each for each in scram.HASHES if self._stored(each, user)), scram.MECHANISM)
+        mechanism, _ = self._credential(user)
         verifier = self._verifier(mechanism, user)
         if not await run_in_thread(partial(scram.is_password_of, verifier, password, mechanism)):
             await self._refuse(mechanism, user, verifier)
@@ -105,10 +113,10 @@ class Passwords:
         if match is None:
             raise RefusedError("the session token is malformed: log in again")
         expires_ms, user = int(match[1]), unquote(match[2])
-        verifier = self._stored(scram.MECHANISM, user)
+        mechanism, verifier = self._credential(user)
         if verifier is None or not hmac.compare_digest(session, self._session(user, verifier, expires_ms)):
             raise RefusedError("the session is invalid or has expired: log in again", user)
-        return self._identity(scram.MECHANISM, user, verifier, expires_ms)
+        return self._identity(mechanism, user, verifier, expires_ms)
 
     def _check_loaded(self) -> None:
         if not self._accounts.is_loaded:
@@ -128,6 +136,13 @@ class Passwords:
         if self._verifier(mechanism, user) != verifier:
             raise RpcError(Status.UNAVAILABLE, "the user was changed during the login: try again")
         raise RefusedError(f"wrong password, or no user {user[:80]!r}{hint}", user)
+
+    def _credential(self, user: str) -> tuple[str, ScramVerifier | None]:
+        """Return the credential that counts as the user's password. Kafka's API can make the two differ."""
+        verifier = self._accounts.verifier(user)
+        stored = {} if verifier is None else verifier.by_mechanism()
+        mechanism = next((each for each in scram.HASHES if each in stored), scram.MECHANISM)
+        return mechanism, stored.get(mechanism)
 
     def _stored(self, mechanism: str, user: str) -> ScramVerifier | None:
         verifier = self._accounts.verifier(user)
@@ -153,10 +168,15 @@ class Passwords:
         return hmac.digest(self._key, text.encode(), "sha256")
 
 
-async def _next_message(stream: LoginStream) -> str:
+async def _challenge(stream: LoginStream, exchange: ServerExchange) -> str | None:
+    await stream.send(LoginResponse(scram=exchange.challenge))
+    return exchange.verify((await _next_request(stream)).scram)
+
+
+async def _next_request(stream: LoginStream) -> LoginRequest:
     request = await stream.receive()
     if request is None or len(request.scram) > MAX_MESSAGE_CHARACTERS:
         raise RefusedError(
             f"a login requires two SCRAM messages of at most {MAX_MESSAGE_CHARACTERS} characters"
         )
-    return request.scram
+    return request

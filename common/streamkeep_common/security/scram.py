@@ -21,7 +21,7 @@ from streamkeep_common.security.identity import RefusedError
 
 MECHANISM: Final = SCRAM_SHA_256
 SHA_512: Final = SCRAM_SHA_512
-"""The name of the SCRAM mechanism that only Kafka clients use. The SDK uses SCRAM-SHA-256."""
+"""The SDK uses this mechanism only for a user who has no SCRAM-SHA-256 credential."""
 HASHES: Final = {MECHANISM: "sha256", SHA_512: "sha512"}
 ITERATIONS: Final = 4_096
 """The SCRAM iteration count, as in Kafka and PostgreSQL.

@@ -35,16 +35,22 @@ class LoginRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SCRAM_FIELD_NUMBER: _builtins.int
+    OFFERS_SHA_512_FIELD_NUMBER: _builtins.int
     scram: _builtins.str
     """The client-first-message, then the client-final-message. At most 1024 characters."""
+    offers_sha_512: _builtins.bool
+    """In the first request: if the SCRAM-SHA-256 proof fails, the server is to send a SCRAM-SHA-512 server-first-message
+    for the same client-first-message. That second exchange succeeds for a user who has no SCRAM-SHA-256 credential.
+    """
     def __init__(
         self,
         *,
         scram: _builtins.str = ...,
+        offers_sha_512: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["scram", b"scram"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offers_sha_512", b"offers_sha_512", "scram", b"scram"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -61,7 +67,7 @@ class LoginResponse(_message.Message):
     scram: _builtins.str
     """The server-first-message, then the server-final-message."""
     session: _builtins.str
-    """A secret session token, set only in the second response. It is valid on this listener of this process for 12
+    """A secret session token, set only in the last response. It is valid on this listener of this process for 12
     hours, or until the user is deleted or the password changes. Log in again when it is rejected.
     """
     def __init__(

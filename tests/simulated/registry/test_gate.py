@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -12,7 +13,10 @@ from streamkeep import Acl, Admin
 from streamkeep.errors import AuthenticationFailedError, UnsupportedFeatureError
 from streamkeep.registry import access
 from streamkeep.security import Token
+from streamkeep.web.audit import Audit
+from streamkeep.web.front import Front
 from streamkeep.web.logins import MAX_ATTEMPTS_PER_USER
+from streamkeep.web.visitors import Identity
 from streamkeep_coordinator.metadata import cluster as first_records
 from tests.sim.registry.process import RegistryProcess, avro
 from tests.simulated.registry.test_rest import play, with_registry
@@ -34,10 +38,11 @@ async def test_access_ends_soon_after_it_is_revoked_and_an_outage_spares_only_kn
             await admin.who_am_i()
             if (credentials.token if isinstance(credentials, Token) else credentials.password) not in valid:
                 raise AuthenticationFailedError
-            return "User:ann"
+            return Identity("User:ann", "scram")
 
         await admin.add_acls([RULE])
-        it = await RegistryProcess(cluster, "guarded", gate=access.Gate(client, log_in)).start()
+        front = Front(client.clock, SimpleNamespace(identify=log_in), Audit("registry", client.clock))
+        it = await RegistryProcess(cluster, "guarded", gate=access.Gate(client, front)).start()
 
         async def codes(authorization):
             paths = ("/schemas/ids/1", "/subjects/s/versions")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.listing import Grid, Shown, url
@@ -38,7 +40,8 @@ async def check(visit: Visit) -> Response:
     asked = _acl(visit)
     attempt = (asked.operation, asked.resource_type, asked.name)
     check_attempt(asked.principal, "", *attempt)
-    decision = await visit.cluster.admin.check_access(asked.principal, *attempt)
+    groups = [each.strip() for each in re.split(r",\s*(?=Group:)", visit.text("groups")) if each.strip()]
+    decision = await visit.cluster.admin.check_access(asked.principal, *attempt, groups=groups)
     return HTMLResponse(visit.render("parts/decision.html", decision=decision))
 
 

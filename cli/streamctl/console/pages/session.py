@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import AsyncExitStack
+from http import HTTPStatus
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
@@ -13,9 +14,10 @@ from streamctl.console.routing import FAILURES, Section, describe_failure
 from streamctl.console.sessions import Session
 from streamctl.console.visit import Visit
 from streamkeep import Admin
-from streamkeep.errors import AuthenticationFailedError
 from streamkeep.security import ClientSecurity, Credentials, Password, Token
-from streamkeep.web.logins import MAX_USER_LENGTH, logged_in, without_identity
+from streamkeep.web.front import Front
+from streamkeep.web.logins import MAX_USER_LENGTH
+from streamkeep.web.refusals import RefusalError
 
 section = Section("Session", LOGIN_PATH)
 
@@ -41,21 +43,20 @@ async def login_page(visit: Visit) -> Response:
 @section.route("POST", LOGIN_PATH)
 async def log_in(visit: Visit) -> Response:
     console, form = visit.console, visit.form
-    if not console.options.login:
+    if console.front is None:
         return _form(visit, 403, "this console has no login; open the link that it printed")
     user, password, token = form.get("user", ""), form.get("password", ""), form.get("token", "").strip()
     if bool(token) == bool(user or password) or bool(user) != bool(password) or len(user) > MAX_USER_LENGTH:
         return _form(visit, 400, "give either a user and a password, or a token")
-    address = visit.request.client.host if visit.request.client else ""
-    if not console.attempts.admit(user, address):
-        return _form(visit, 429, "there were too many failed logins; try again in a minute")
+    credentials = Token(token) if token else Password(user, password)
     try:
-        session = await _personal_session(visit, Token(token) if token else Password(user, password))
-    except AuthenticationFailedError:
-        return _form(visit, 403, "the cluster did not accept these credentials")
+        session = await _personal_session(visit, console.front, credentials)
+    except RefusalError as error:
+        # Status 401 would need a challenge, with which the browser opens a dialog of its own.
+        status = 403 if error.status == HTTPStatus.UNAUTHORIZED else error.status
+        return _form(visit, status, str(error).removesuffix("."))
     except FAILURES as error:
         return _form(visit, *describe_failure(error))
-    console.attempts.succeeded(user, address)
     return _entered(visit, session)
 
 
@@ -67,22 +68,18 @@ async def log_out(visit: Visit) -> Response:
     return response
 
 
-async def _personal_session(visit: Visit, credentials: Credentials) -> Session:
-    """Connect to the cluster with the credentials of the user who is logging in.
-
-    The client trusts the console's CA, but never presents the console's own client certificate.
-    """
-    console = visit.console
-    assert console.options.security.tls is not None
-    tls, timeout_s = without_identity(console.options.security.tls), console.cluster.client.request_timeout_s
-    client, principal = await logged_in(console.options.bootstrap, tls, credentials, timeout_s)
-    async with AsyncExitStack() as on_failure:
-        on_failure.push_async_callback(client.close)
-        admin = Admin(client, request_timeout_ms=round(timeout_s * 1_000))
-        cluster = Cluster(client, admin, console.cluster.warn)
-        session = Session(principal, cluster, ClientSecurity(tls, credentials), is_personal=True)
-        await console.sessions.open(session)
-        on_failure.pop_all()
+async def _personal_session(visit: Visit, front: Front, credentials: Credentials) -> Session:
+    """Connect to the cluster with the credentials of the user who is logging in."""
+    async with AsyncExitStack() as held:
+        visitor = await held.enter_async_context(
+            front.visit(credentials, visit.call, max_age_s=0, in_outage=False)
+        )
+        admin = Admin(visitor.client, request_timeout_ms=round(visitor.client.request_timeout_s * 1_000))
+        cluster = Cluster(visitor.client, admin, visit.console.cluster.warn)
+        security = ClientSecurity(front.visitors.tls, credentials)
+        session = Session(visitor.identity.principal, cluster, security, is_personal=True, visitor=visitor)
+        await visit.console.sessions.open(session)
+        session.resources = held.pop_all()
     return session
 
 

@@ -23,6 +23,7 @@ import tenacity
 from streamkeep.serializers import SchemaRegistryError, SchemaRegistryUnavailableError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
+from streamkeep_common.seams.tls.building import tls_context
 
 ATTEMPT_TIMEOUT_S = 10.0
 MAX_RESPONSE_BYTES = 16 * MIB
@@ -296,7 +297,7 @@ def _parse_url(url: str) -> SplitResult:
 
 def _tls_context(ca_file: str | PathLike[str] | None) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=ca_file)
+        return tls_context(ca_file=ca_file)
     except OSError as error:
         raise ValueError(f"cannot load the schema registry's CA file {ca_file}: {error}") from error
 

@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.tls.building import tls_context
 from streamkeep_common.seams.tls.faults import Faults, find_faults
 from streamkeep_common.seams.tls.files import Purpose, Tls
 from streamkeep_common.seams.tls.layer import TlsLayer
@@ -147,10 +148,6 @@ class TlsContexts:
         authorities = _read(files.ca_file or ssl.get_default_verify_paths().cafile)
         certificate, key = _read(files.certificate_file), _read(files.key_file)
         context = self._new_context()
-        if files.ca_file:
-            _trust(context, files.ca_file)
-        elif self._verify_clients is None:
-            context.load_default_certs()
         if files.certificate_file:
             _present(context, files.certificate_file, files.key_file)
         now_ms = self.clock.now_ms()
@@ -171,24 +168,13 @@ class TlsContexts:
         )
 
     def _new_context(self) -> ssl.SSLContext:
-        if self._verify_clients is None:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        else:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.verify_mode = self._verify_clients
-            context.num_tickets = 0  # a resumed session would skip the check of the certificate
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the CA file may hold an intermediate alone
-        context.set_alpn_protocols(["h2"])
+        ca_file = self._files.ca_file
+        try:
+            context = tls_context(ca_file=ca_file, verify_clients=self._verify_clients)
+        except ssl.SSLError:
+            _refuse(f"the CA file {ca_file} contains no PEM certificate, or a corrupt one")
+        context.set_alpn_protocols([self._purpose.protocol])
         return context
-
-
-def _trust(context: ssl.SSLContext, ca_file: _File) -> None:
-    try:
-        context.load_verify_locations(ca_file)
-    except ssl.SSLError:
-        _refuse(f"the CA file {ca_file} contains no PEM certificate, or a corrupt one")
 
 
 def _present(context: ssl.SSLContext, certificate: str | os.PathLike[str], key: _File) -> None:

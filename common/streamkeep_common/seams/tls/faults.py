@@ -12,6 +12,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
+from streamkeep_common.seams.tls.building import tls_context
 from streamkeep_common.seams.tls.files import Purpose, Tls
 from streamkeep_common.seams.tls.pem import Certificate, in_force
 
@@ -32,6 +33,7 @@ _SIGNATURE_ALGORITHMS: Final = re.compile(
     re.VERBOSE,
 )
 """The signature algorithms that BoringSSL verifies, as DER in hexadecimal."""
+_GRPC_CHECKS: Final = ("key", "issuer key", "signature", "order")
 _HANDSHAKE_ROUNDS: Final = 4
 
 Faults = dict[str, str]
@@ -60,7 +62,7 @@ def find_faults(
             *_handshake_faults(files, chain[0], trusted, purpose),
         ]
         faults |= {check: f"the certificate {files.certificate_file} {why}" for check, why in found if why}
-    return faults
+    return {it: why for it, why in faults.items() if purpose.protocol == "h2" or it not in _GRPC_CHECKS}
 
 
 def _static_faults(
@@ -136,17 +138,13 @@ def _failure(
 ) -> str:
     """Run an in-memory handshake that verifies the certificate. Return why it failed, or "" on success."""
     assert files.certificate_file is not None, "a certificate file is required"
-    client, server = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    client.check_hostname, client.verify_mode = (
-        host is not None,
-        ssl.CERT_NONE if host is None else ssl.CERT_REQUIRED,
-    )
-    verifier = client if as_server else server
-    verifier.verify_mode = ssl.CERT_REQUIRED
-    verifier.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    anchors = b"".join(each.pem for each in trusted).decode("ascii", errors="ignore")
+    anchors = anchors.replace("TRUSTED CERTIFICATE", "CERTIFICATE")
     try:
-        anchors = b"".join(each.pem for each in trusted).decode("ascii", errors="ignore")
-        verifier.load_verify_locations(cadata=anchors.replace("TRUSTED CERTIFICATE", "CERTIFICATE"))
+        client = tls_context(ca_pem=anchors)
+        client.check_hostname = host is not None
+        client.verify_mode = ssl.CERT_REQUIRED if as_server else ssl.CERT_NONE
+        server = tls_context(ca_pem=anchors, verify_clients=ssl.CERT_NONE if as_server else ssl.CERT_REQUIRED)
         for context in (server,) if as_server else (server, client):
             context.load_cert_chain(files.certificate_file, files.key_file, password="")
         _shake_hands(client, server, host)

@@ -42,3 +42,5 @@ class Purpose:
     is_server: bool = False
     is_client: bool = True
     host: str | None = None
+    protocol: str = "h2"
+    """The application protocol, by its name in ALPN. gRPC's is "h2"."""

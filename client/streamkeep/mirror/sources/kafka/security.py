@@ -11,7 +11,7 @@ from typing import Any
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
-from streamkeep.mirror.sources.kafka.tokens import TRUE, Tokens, trusted_certificates
+from streamkeep.mirror.sources.kafka.tokens import TRUE, Tokens, trusting
 from streamkeep_common.errors import UnsupportedFeatureError
 
 _UNSUPPORTED = ("ssl.engine.location", "sasl.oauthbearer.metadata.authentication.type")
@@ -45,9 +45,7 @@ def security_settings(properties: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _tls_context(properties: Mapping[str, str]) -> ssl.SSLContext:
-    trusted = trusted_certificates(properties.get("ssl.ca.location", "probe"), properties.get("ssl.ca.pem"))
-    context = ssl.create_default_context(**trusted)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # OpenSSL's default, which librdkafka uses.
+    context = trusting(properties.get("ssl.ca.location", "probe"), properties.get("ssl.ca.pem"))
     verifies = properties.get("enable.ssl.certificate.verification", "true").lower() in TRUE
     context.check_hostname = verifies and properties.get("ssl.endpoint.identification.algorithm") != "none"
     context.verify_mode = ssl.CERT_REQUIRED if verifies else ssl.CERT_NONE

@@ -19,6 +19,7 @@ from kafka.net.sasl.oauth import AbstractTokenProvider
 from streamkeep_common.errors import AuthenticationFailedError
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.seams.tls.building import tls_context
 
 TRUE = ("true", "t", "1")
 
@@ -71,7 +72,7 @@ class Tokens(AbstractTokenProvider):  # type: ignore[misc]  # kafka-python has n
             request.add_unredirected_header("Authorization", f"Basic {login}")
         request.data = urlencode({name: value for name, value in form.items() if value}).encode()
         location = options.get("https.ca.location", "probe")
-        trusted = ssl.create_default_context(**trusted_certificates(location, options.get("https.ca.pem")))
+        trusted = trusting(location, options.get("https.ca.pem"))
         with urllib.request.urlopen(request, timeout=_TIMEOUT_S, context=trusted) as response:  # noqa: S310
             answer = json.loads(response.read(MIB))
         return str(answer["access_token"] if "access_token" in answer else answer["id_token"])
@@ -99,11 +100,13 @@ class Tokens(AbstractTokenProvider):  # type: ignore[misc]  # kafka-python has n
         return jwt.encode(claims, key, headers=header)
 
 
-def trusted_certificates(location: str, pem: str | None) -> dict[str, Any]:
-    """Return the arguments of `ssl.create_default_context` for a pair of librdkafka's CA properties."""
+def trusting(location: str, pem: str | None) -> ssl.SSLContext:
+    """Return a client's context for a pair of librdkafka's CA properties."""
     if location == "probe":
-        return {"cadata": pem}
-    return {"cadata": pem, "capath" if Path(location).is_dir() else "cafile": location}
+        return tls_context(ca_pem=pem)
+    if Path(location).is_dir():
+        return tls_context(ca_folder=location, ca_pem=pem)
+    return tls_context(ca_file=location, ca_pem=pem)
 
 
 def _pairs(texts: list[str]) -> dict[str, str]:

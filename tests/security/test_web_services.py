@@ -1,0 +1,184 @@
+"""What the registry, the console and the gateway promise alike, on a secured cluster of real processes."""
+
+import re
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+import pytest
+
+from streamctl.console.pages import SECTIONS
+from streamctl.console.sessions import MAX_SESSIONS_PER_USER
+from streamkeep import Acl, Password, Token, blocking
+from streamkeep.registry.routes import ROUTES
+from streamkeep.testing import Cluster
+from tests.security.provider import Provider, now_s
+from tests.support.console import Visitor, wait_until
+from tests.support.ports import reserve_address
+from tests.support.web_services import running_registry, running_service
+
+pytestmark = pytest.mark.process
+
+ORIGIN = "https://console.test"
+SCHEMA = {"schema": '"string"'}
+PUBLIC = {
+    "registry GET /",
+    "registry GET /v1/metadata/id",
+    "console GET /login",
+    "console POST /login",
+}
+CONSOLE_ROUTES = [(each.method, each.path) for section in SECTIONS for each in section.endpoints]
+LIFETIME_S = 10
+
+
+@pytest.fixture(scope="module")
+def web(tmp_path_factory):
+    folder, proxy = tmp_path_factory.mktemp("web"), "--trusted-proxy=127.0.0.1"
+    provider, address = Provider(folder), reserve_address()
+    settings = provider.settings | {
+        "authentication": "certificate,scram,oidc",
+        "oidc_clock_skew_ms": "0",
+        "oidc_groups_claim": "groups",
+    }
+    with ExitStack() as stack:
+        enter = stack.enter_context
+        cluster = enter(Cluster(secure=True, coordinator_settings=settings, broker_settings=settings))
+        admin = enter(blocking.Admin(cluster.bootstrap, tls=cluster.tls))
+        admin.add_acls(
+            [
+                Acl("User:console", "all", "subject", "*"),
+                Acl("Group:sales", "all", "subject", "sales", prefix=True),
+                Acl("Group:interns", "all", "subject", "*", deny=True),
+                Acl("User:remote", "all", "subject", "*", host="198.51.100.0/24"),
+            ]
+        )
+        registry = enter(running_registry(cluster, folder, proxy))
+        (folder / "token").write_text(provider.token("console"))
+        flags = [
+            *("--login", f"--listen={address}", f"--public-url={ORIGIN}", "--hsts", proxy),
+            *(f"--schema-registry={registry.url}", f"--schema-registry-ca-file={registry.ca_file}"),
+            f"--schema-registry-token-file={folder / 'token'}",
+        ]
+        console = enter(running_service(cluster, folder, "console", *flags))
+        port = int(address.rpartition(":")[2])
+        yield SimpleNamespace(admin=admin, provider=provider, registry=registry, console=console, port=port)
+
+
+def browser(web, credentials):
+    visitor = Visitor(ORIGIN, web.port)
+    if credentials is not None:
+        names = ("user", "password") if isinstance(credentials, Password) else ("token",)
+        visitor.enter(visitor.post("/login", **{each: getattr(credentials, each) for each in names}))
+    return visitor
+
+
+def filled(path):
+    return re.sub(r"\{\w+\}", "1", path)
+
+
+def console_serves(visitor, method, path):
+    reply = visitor.request(method, filled(path))
+    return reply.status != 401 and not reply.headers.get("location", "").startswith("/login?")
+
+
+def served_routes(web, credentials, browsers):
+    """Return the routes that do not turn the caller away. `browsers` has one for each console route."""
+    served = {
+        f"console {method} {path}"
+        for (method, path), visitor in zip(CONSOLE_ROUTES, browsers, strict=True)
+        if console_serves(visitor, method, path)
+    }
+    for route in ROUTES:
+        path = "/" + "/".join(route.segments)
+        if web.registry.call(credentials, route.method, filled(path))[0] not in (401, 429):
+            served.add(f"registry {route.method} {path}")
+    return served
+
+
+def admissions(web, credentials):
+    return {web.registry.call(credentials, "GET", "/schemas/ids/1")[0] not in (401, 429)}
+
+
+def missing(web):
+    return None, [browser(web, None)] * len(CONSOLE_ROUTES)
+
+
+def expired(web):
+    token, ends_s = Token(web.provider.token("brief", lifetime_s=LIFETIME_S)), now_s() + LIFETIME_S
+    visitor = browser(web, token)
+    assert admissions(web, token) == {True}
+    wait_until(lambda: now_s() >= ends_s)
+    return token, [visitor] * len(CONSOLE_ROUTES)
+
+
+def revoked(web):
+    """A refusal ends a session, so each route gets its own."""
+    users = [Password(f"leaver{it // MAX_SESSIONS_PER_USER}", "secret") for it in range(len(CONSOLE_ROUTES))]
+    for each in set(users):
+        web.admin.create_user(each.user, each.password)
+    browsers = [browser(web, each) for each in users]
+    assert admissions(web, users[0]) == {True}
+    web.admin.set_password(users[0].user, "another")
+    for each in set(users) - {users[0]}:
+        web.admin.delete_user(each.user)
+    wait_until(lambda: admissions(web, users[0]) == {False})
+    return users[0], browsers
+
+
+@pytest.mark.parametrize("lapse", [missing, expired, revoked])
+def test_every_route_refuses_invalid_credentials_or_is_listed_as_public(web, lapse):
+    assert served_routes(web, *lapse(web)) == PUBLIC
+
+
+def test_the_first_request_after_a_users_deletion_changes_no_schema(web):
+    web.admin.create_user("owner", "secret")
+    web.admin.add_acls([Acl("User:owner", "all", "subject", "kept")])
+    visitor = browser(web, Password("owner", "secret"))
+    assert visitor.post("/schemas/register", subject="kept", **SCHEMA).status == 303
+    assert web.registry.call(Password("owner", "secret"), "GET", "/subjects")[0] == 200
+    web.admin.delete_user("owner")
+    assert visitor.post("/schema/delete", subject="kept", confirm="kept").status == 401
+    assert web.registry.call(Password("owner", "secret"), "DELETE", "/subjects/kept")[0] == 401
+
+
+def registers(web, token, subject, headers=None):
+    """Return the statuses with which the registry and the console answer a registration."""
+    form = {"subject": subject, **SCHEMA}
+    return (
+        web.registry.call(token, "POST", f"/subjects/{subject}/versions", SCHEMA, headers)[0],
+        browser(web, token).request("POST", "/schemas/register", form, headers).status,
+    )
+
+
+def test_each_token_of_a_user_has_the_rights_of_its_own_groups_and_deny_wins(web):
+    tokens = [Token(web.provider.token("ann", groups=each)) for each in (["sales"], [], ["sales", "interns"])]
+    assert [registers(web, each, "sales-value") for each in tokens] == [(200, 303), (403, 403), (403, 403)]
+    query = "principal=User:ann&operation=read&resource_type=subject&name=sales&groups=Group:a,+Group:sales"
+    assert (
+        "Group:sales" in browser(web, Token(web.provider.token("admin"))).get(f"/access/check?{query}").text
+    )
+
+
+def test_rules_and_audit_events_see_the_real_user_and_the_address_behind_a_trusted_proxy(web):
+    token = Token(web.provider.token("remote"))
+    assert registers(web, token, "far", {"X-Forwarded-For": "198.51.100.7"}) == (200, 303)
+    for _ in range(2):
+        assert registers(web, token, "far", {"X-Forwarded-For": "198.51.100.7, 192.0.2.1"}) == (403, 403)
+    for service in (web.registry, web.console):
+        change, *refusals = service.audited(principal="User:remote")
+        assert (change["host"], change["request"]["subject"], change["outcome"]) == (
+            "198.51.100.7",
+            "far",
+            "ok",
+        )
+        assert [(it["kind"], it["host"]) for it in refusals] == [("authorization", "192.0.2.1")] * 2
+        assert token.token not in service.log.read_text()
+
+
+def test_a_failed_login_is_audited_without_its_password(web):
+    proxied = {"X-Forwarded-For": "192.0.2.2"}
+    web.registry.call(Password("a\nb", "hunter2"), "GET", "/subjects", headers=proxied)
+    reply = browser(web, None).request("POST", "/login", {"user": "a\nb", "password": "hunter2"}, proxied)
+    assert reply.headers["strict-transport-security"] == "max-age=31536000"
+    for service in (web.registry, web.console):
+        assert len(service.audited(kind="authentication", user="a\nb")) == 1
+        assert "hunter2" not in service.log.read_text()
