@@ -23,6 +23,12 @@ PASSED_OVER: Final = Kind(
 EXPIRED: Final = Kind(
     "backup-expired", _WARNING, "the backup has expired, so its cluster may delete its objects at any time"
 )
+COPY_READABLE: Final = Kind(
+    "copy-readable",
+    _WARNING,
+    "users of this machine who cannot read the original may read the records and ACLs in {item}; "
+    "`chmod go=` on that folder keeps them out",
+)
 OBJECT_SKIPPED: Final = Kind("object-skipped", _WARNING, "{why}")
 LATEST: Final = Kind(
     "latest-records",

@@ -21,6 +21,7 @@ from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.copying.acls import ACLS_AT_A_TIME
 from streamkeep.mirror.logs.appending import MirrorAppends
+from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to
 from streamkeep.mirror.operations.steps import apply, reaches_log_start
 from streamkeep.mirror.progress.points import partitions_in
@@ -76,6 +77,7 @@ async def restore_backup(
     await restore.choose_topics()
     if report.topics:
         pieces = await restore.check(latest=latest, skip_missing=skip_missing)
+        await restore.check_readers(with_acls=not topics)
         if not topics:
             await _restore_access(admin_of(client), backup, report, dry_run=True)
         if not dry_run:
@@ -144,6 +146,19 @@ class _Restore:
             *plans.retention_findings(stored, names, is_recorded=level >= BUCKET_RECOVERY_FEATURE_LEVEL),
         ]
         return pieces
+
+    async def check_readers(self, *, with_acls: bool) -> None:
+        """Report who gains access to the records, because they get another name or another cluster."""
+        stored = self._backup.stored
+        acls = [acl_from_record(each) for each in stored.acls]
+        moves = (
+            bool(acls)
+            and (await admin_of(self._client).describe_cluster()).cluster_id != stored.point.cluster_id
+        )
+        originals = {it: self._names[it] for it in self._report.topics if moves or self._names[it] != it}
+        self._report.details += await exposure(
+            self._client, originals, former=acls, added=acls if with_acls else ()
+        )
 
     async def _check_bucket(self, pieces: Pieces) -> bool:
         """Return whether the cluster has a bucket. Raises an error if tiered topics cannot be filled now."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from streamkeep.backup import stored
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
 from streamkeep.backup.pieces import Piece
+from streamkeep.backup.privacy import protect_copy
 from streamkeep.backup.reports import BackupError, Progress, UnreadableObjectError, Verification, no_progress
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.seams.bucket import is_object_name
@@ -55,6 +56,7 @@ async def copy_backup(
     """
     backup = await archive.find(name, topics=())
     copy = await _copy_of(backup, destination)
+    exposed = await protect_copy(backup.url, copy.url)
     pieces: list[Piece] = []
     due: list[Piece] = []
 
@@ -75,7 +77,7 @@ async def copy_backup(
     meter = Meter(sum(each.size_bytes for each in due), progress)
     await in_parallel(copy_piece, due)
     await copy.store()
-    return Verification(copy.info, len(pieces), [], backup.findings)
+    return Verification(copy.info, len(pieces), [], [*backup.findings, *exposed])
 
 
 async def _copy_of(backup: Backup, destination: Archive) -> Backup:

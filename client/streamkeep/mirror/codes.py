@@ -232,6 +232,16 @@ RETENTION_SOONER = _warning(
 # --- what an operation does ---
 
 RECORDS_CUT = _notice("records-cut", "these offsets are truncated: {ranges}")
+ACCESS_WIDENED = _warning(
+    "access-widened",
+    "{items} may read the records in {topic}, but could not in the original {original}; to prevent that, run "
+    "`streamctl acl add PRINCIPAL --deny --operation read --topic {topic}`",
+)
+ACCESS_UNCHECKED = _warning(
+    "access-unchecked",
+    "others may be able to read {topics} than could read the original records; checking that needs describe "
+    "on the cluster",
+)
 POINT_SHORT = _warning(
     "point-short",
     "the restore point does not cover {partitions}: everything that was copied is kept, but records may be "

@@ -19,11 +19,13 @@ from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.config import DIVERGED_SUFFIX
+from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Delivery
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     InvalidPartitionCountError,
     OffsetOutOfRangeError,
@@ -31,6 +33,7 @@ from streamkeep_common.errors import (
     TopicExistsError,
     UnknownTopicError,
 )
+from streamkeep_common.findings import messages
 from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME, MIB
 from streamkeep_common.partitioning import murmur2
 from streamkeep_common.progress import OnProgress, ignore_progress
@@ -38,6 +41,8 @@ from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, Recor
 from streamkeep_common.records.frame import ABORT, COMPACTED
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.records_pb2 import LogSegment
+
+_logger = get_logger(__name__)
 
 PARTITION_HEADER: Final = "diverged.partition"
 OFFSET_HEADER: Final = "diverged.offset"
@@ -407,5 +412,7 @@ async def save_tail(
     source = TopicPartition(topic, partition)
     async with aclosing(LogReader(client)) as logs, DivergedWriter(logs) as writer:
         tail = await find_tail(logs, source, offset, end_offset)
+        for each in messages(await exposure(client, {diverged_topic(topic): topic} if tail.records else {})):
+            _logger.warning("saving truncated records: %s", each)
         await writer.save(source, tail, end_offset, label=label)
     return tail.records

@@ -35,6 +35,7 @@ from streamkeep.mirror.operations.steps import (
     apply,
     check_may_change,
     end_transactions,
+    exposure_of_tails,
     freeze,
     namesakes,
     open_transactions,
@@ -213,6 +214,7 @@ class Demotion:
         self._report.partitions = [each.change for each in planned.values()]
         findings = (each for plan in planned.values() for each in plan.findings)
         self._report.add(allowing_for_streams(findings, self._promoted))
+        self._report.add(await exposure_of_tails(self._source, planned))
         if dry_run:
             await self._rewind_groups(planned, dry_run=True)
             return

@@ -33,6 +33,7 @@ from streamkeep.mirror.operations.retention import kafka_failover_findings
 from streamkeep.mirror.operations.steps import (
     Progress,
     apply,
+    exposure_of_tails,
     reaches_log_start,
     save_tails,
     silently,
@@ -271,6 +272,7 @@ class Promotion:
         self._report.point_time_ms = min(times_ms, default=None)
         self._report.partitions = [each.change for each in planned.values()]
         self._report.add(each for plan in planned.values() for each in plan.findings)
+        self._report.add(await exposure_of_tails(self._client, planned))
         return planned
 
     async def check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:

@@ -15,7 +15,8 @@ from streamkeep.compacted import Loader
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.logs.appending import Appender
-from streamkeep.mirror.logs.diverged import DivergedWriter, LogReader
+from streamkeep.mirror.logs.diverged import DivergedWriter, LogReader, diverged_topic
+from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, cut_label, refuse
 from streamkeep.mirror.operations.truncation import DemotionPlan, PromotionPlan
 from streamkeep.mirror.progress.points import partitions_in, partitions_of
@@ -60,6 +61,14 @@ async def reaches_log_start(client: Client, appender: Appender, offset: int) -> 
         await client.clock.sleep(POLL_S)
         appender.set_limits(log_start_offset=offset)
     return True
+
+
+async def exposure_of_tails(
+    client: Client, planned: Mapping[TopicPartition, PromotionPlan | DemotionPlan]
+) -> list[Finding]:
+    """Report who gains access to the records that `save_tails` copies."""
+    topics = (each.topic for each, plan in planned.items() if plan.tail.records)
+    return await exposure(client, {diverged_topic(each): each for each in topics})
 
 
 async def save_tails(
