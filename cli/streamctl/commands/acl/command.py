@@ -143,7 +143,8 @@ def remove(
 ) -> None:
     """Remove the rules that `add` creates with the same options. Asks for confirmation on a terminal.
 
-    If one of them does not exist, the others are removed and the exit code is 3.
+    If one of them does not exist, the others are removed and the exit code is 3. Removing a role keeps
+    the right to read the schemas of a topic that the principal may still read or write.
     """
     from streamctl.commands.acl.roles import concerns_registry
     from streamctl.connection import ask
@@ -157,6 +158,8 @@ def remove(
         if each.principal == principal
     ]
     found = [each for each in own if everything or each in named]
+    if selection["role"] and any(each.resource_type == "topic" for each in named):
+        found = _without_shared(found, own, selection["subject"])
     if found:
         if not dry_run:
             confirm_change(invocation, f"Remove {counted(len(found), 'rule')} of {principal}?", yes=yes)
@@ -165,7 +168,7 @@ def remove(
         note(f"{'Would remove' if dry_run else 'Removed'} {counted(len(found), 'rule')}.")
     if selection["role"] and not selection["subject"]:  # An earlier version may have added the role.
         named = [each for each in named if not concerns_registry(each)]
-    missing = ", ".join(f"`{each}`" for each in named if each not in found)
+    missing = ", ".join(f"`{each}`" for each in named if each not in own)
     if missing or not found:
         message = f"there is no rule {missing or f'for {principal!r}'}; `streamctl acl list` shows the rules"
         raise CommandError(message, ExitCode.NOT_FOUND)
@@ -276,6 +279,17 @@ async def _supported(admin: Admin, rules: list[Acl]) -> list[Acl]:
         return rules
     note(f"Left out the role's rules for subjects: they need feature level {SUBJECT_ACLS_FEATURE_LEVEL}.")
     return others
+
+
+def _without_shared(of_role: list[Acl], own: Sequence[Acl], subjects: Sequence[str]) -> list[Acl]:
+    """Leave out the rules on subjects that the principal's other rules need, unless --subject names them."""
+    from streamctl.commands.acl.roles import schemas_needed_by
+
+    needed = schemas_needed_by(set(own).difference(of_role))
+    kept = [each for each in of_role if each in needed and each.name not in subjects]
+    for each in kept:
+        note(f"Keeping `{each}`, since another rule still allows its topic.")
+    return [each for each in of_role if each not in kept]
 
 
 async def _remove_all(admin: Admin, rules: Sequence[Acl], *, dry_run: bool) -> None:

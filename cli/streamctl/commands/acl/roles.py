@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from streamctl.errors import did_you_mean
 from streamkeep_common.authorization.terms import (
+    ALL,
     CLUSTER,
+    READ,
+    WRITE,
     MAX_RESOURCE_NAME,
     OPERATIONS,
     SUBJECT,
@@ -106,6 +109,16 @@ def _subjects_of(topics: Sequence[str], *, is_prefix: bool) -> Iterator[str]:
     for topic in topics:
         subjects = [topic] if is_prefix or topic == WILDCARD else [f"{topic}-key", f"{topic}-value"]
         yield from (each for each in subjects if len(each) <= MAX_RESOURCE_NAME)
+
+
+def schemas_needed_by(rules: Iterable[Acl]) -> set[Acl]:
+    """Return the rules on subjects without which these rules on topics could not be used with schemas."""
+    return {
+        each._replace(operation=READ, resource_type=SUBJECT, name=subject)
+        for each in rules
+        if each.resource_type == TOPIC and each.operation in (READ, WRITE, ALL) and not each.deny
+        for subject in _subjects_of([each.name], is_prefix=each.prefix)
+    }
 
 
 def concerns_registry(acl: Acl) -> bool:
