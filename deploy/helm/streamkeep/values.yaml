@@ -206,6 +206,9 @@ registry:
   # The number of its processes.
   # @schema {minimum: 0}
   replicas: 2
+  # Further arguments for `streamctl registry run`, such as `--trusted-proxy=10.0.0.0/8`.
+  # @schema names
+  args: []
   # Requests and limits.
   # @schema resources
   resources:
@@ -221,6 +224,10 @@ console:
   # The address that browsers use, such as `https://console.example.com`.
   # @schema {pattern: "^(https?://[^/]+.*)?$"}
   url: ""
+  # Further arguments for `streamctl console`, such as `--sql`, `--read-only` or `--trusted-proxy=10.0.0.0/8`. It uses
+  # the release's registry, unless `--schema-registry` names another.
+  # @schema names
+  args: []
   ingress:
     # Create an Ingress for that address.
     enabled: false
@@ -291,7 +298,7 @@ tier:
   enabled: false
   # The bucket, such as `s3://archive/prod`.
   url: ""
-  # Its options, such as `region: eu-west-1`.
+  # Its options, such as `region: eu-west-1`. They are stored as plain text, so keys are refused.
   # @schema scalars
   options: {}
   # A secret whose key `keys` has lines such as `AWS_ACCESS_KEY_ID=...`. By default the pods use their cloud identity.

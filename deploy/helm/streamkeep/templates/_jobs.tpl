@@ -9,6 +9,9 @@ acls:
 {{- if .Values.console.enabled }}
 - {principal: "User:console", operations: [describe], cluster: true, topics: ["*"], groups: ["*"]}
 {{- end }}
+{{- with include "streamkeep.consoleRegistryUser" . }}
+- {principal: "User:{{ . }}", operations: [read, write, delete, alter], subjects: ["*"]}
+{{- end }}
 {{- if .Values.connect.enabled }}
 - {principal: "User:connect", role: connect}
 {{- end }}
@@ -32,7 +35,9 @@ acls:
 {{- define "streamkeep.plan" -}}
 {{- $name := include "streamkeep.name" . -}}
 {{- $users := list -}}
-{{- range .Values.users -}}
+{{- $declared := .Values.users | default list -}}
+{{- with include "streamkeep.consoleRegistryUser" . }}{{ $declared = append $declared (dict "name" . "updatePassword" true) }}{{ end -}}
+{{- range $declared -}}
 {{- $users = append $users (dict
   "name" .name
   "secret" (.passwordSecret | default (printf "%s-user-%s" $name .name))

@@ -1,13 +1,33 @@
+{{/* The user as which the console calls the release's registry, which accepts no certificates. Empty if it does not. */}}
+{{- define "streamkeep.consoleRegistryUser" -}}
+{{- $namesAnother := regexMatch "\"--schema-registry[=\"]" (toJson .Values.console.args) -}}
+{{- if and .Values.console.enabled .Values.registry.enabled (not $namesAnother) }}console-registry{{ end -}}
+{{- end -}}
+
 {{- define "streamkeep.pod.console" -}}
+{{- $name := include "streamkeep.name" . -}}
+{{- $user := include "streamkeep.consoleRegistryUser" . -}}
+{{- $args := list "console" "--login" "--listen" "0.0.0.0:7100" "--public-url" .Values.console.url -}}
+{{- if $user -}}
+{{- $args = concat $args (list
+  (printf "--schema-registry=https://%s-registry.%s.svc:8081" $name .Release.Namespace)
+  "--schema-registry-ca-file=/tls/ca.crt"
+  (print "--schema-registry-user=" $user)
+  "--schema-registry-password-file=/registry-login/password") -}}
+{{- end -}}
 certificate: console
 tmp: 1Gi
 containers:
 - name: console
-  args: [console, --login, --listen, "0.0.0.0:7100", --public-url, {{ include "streamkeep.literal" .Values.console.url | quote }}]
+  args: {{ concat $args (.Values.console.args | default list) | toJson | include "streamkeep.literal" }}
   env: [{{ include "streamkeep.bootstrapVariable" . }}]
   ports: [{name: http, containerPort: 7100}]
   # An HTTP probe would be refused, because its Host header is the pod's address.
   readinessProbe: {tcpSocket: {port: http}, periodSeconds: 5}
+{{- if $user }}
+  volumeMounts: [{name: registry-login, mountPath: /registry-login, readOnly: true}]
+volumes: [{name: registry-login, secret: {secretName: {{ $name }}-user-{{ $user }}, defaultMode: 0440}}]
+{{- end }}
 {{- end -}}
 
 {{- if .Values.console.enabled }}

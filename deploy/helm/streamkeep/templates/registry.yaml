@@ -1,15 +1,13 @@
 {{- define "streamkeep.pod.registry" -}}
 {{- $probe := printf "httpGet: {path: /, port: http%s}" (.Values.security.enabled | ternary ", scheme: HTTPS" "") -}}
+{{- $secured := list "--login" "--https-certificate-file" "/tls/tls.crt" "--https-key-file" "/tls/tls.key" -}}
+{{- $args := concat (list "registry" "run" "--listen" "0.0.0.0:8081") (.Values.security.enabled | ternary $secured (list "--insecure")) -}}
 certificate: registry
 tmp: 64Mi
 {{ include "streamkeep.spread" (list . "registry" "kubernetes.io/hostname") }}
 containers:
 - name: registry
-  {{- if .Values.security.enabled }}
-  args: [registry, run, --listen, "0.0.0.0:8081", --login, --https-certificate-file, /tls/tls.crt, --https-key-file, /tls/tls.key]
-  {{- else }}
-  args: [registry, run, --listen, "0.0.0.0:8081", --insecure]
-  {{- end }}
+  args: {{ concat $args (.Values.registry.args | default list) | toJson | include "streamkeep.literal" }}
   env: [{{ include "streamkeep.bootstrapVariable" . }}]
   ports: [{name: http, containerPort: 8081}]
   # It listens once it has read its topic, and stays ready while the cluster is down, to serve known ids.
