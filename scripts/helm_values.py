@@ -11,6 +11,7 @@ import yaml
 from documents import ROOT
 
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPIC_SETTINGS
+from streamkeep_common.settings.issuers import ISSUER_SETTINGS
 from streamkeep_common.settings.table import SettingsTable
 
 Schema = dict[str, Any]
@@ -28,12 +29,17 @@ PRINCIPAL: Schema = {"type": "string", "pattern": "^User:[^;]+$"}
 QUANTITY: Schema = {"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?(m|k|[MGTP]|[KMGTP]i)?$"}
 ROLES = ("coordinator", "broker", "admin", "registry", "console", "connect", "mirror", "backup")
 ROLE_FILES = ROOT / "cli" / "streamctl" / "data" / "roles"
-OPERATIONS = "read write create delete alter describe cluster-action idempotent-write all"
+OPERATIONS = (
+    "read write create delete alter describe alter-configs describe-configs cluster-action "
+    "idempotent-write all"
+)
 SET_BY_CHART = (
     "id listen advertised record_port advertised_record_port metrics_listen coordinators initial_members "
     "data_dir data_dirs rack shards tier_options tier_credentials super_users"
 )
 """Settings that follow from other values, or that the pods' ports and probes do not allow."""
+OPTIONAL = (("console", "args"), ("registry", "args"))
+"""Values that `helm upgrade --reuse-values` does not find in a release of an earlier chart."""
 
 
 def record(*required: str, **properties: Schema) -> Schema:
@@ -63,6 +69,11 @@ def settings(table: SettingsTable) -> Schema:
 
 
 NAMES = array(TEXT)
+ISSUERS: Schema = {
+    "patternProperties": {
+        rf"^issuers\.[a-z][a-z0-9]*\.({'|'.join(each.name for each in ISSUER_SETTINGS)})$": SIZE
+    }
+}
 AMOUNTS: Schema = {
     "type": "object",
     "propertyNames": {"pattern": "^(cpu|memory|ephemeral-storage|hugepages-.+|.+/.+)$"},
@@ -98,8 +109,8 @@ DEFINITIONS: dict[str, Schema] = {
         volumes=array(OBJECT),
         volumeMounts=array(OBJECT),
     ),
-    "coordinatorSettings": settings(COORDINATOR_SETTINGS),
-    "brokerSettings": settings(BROKER_SETTINGS),
+    "coordinatorSettings": settings(COORDINATOR_SETTINGS) | ISSUERS,
+    "brokerSettings": settings(BROKER_SETTINGS) | ISSUERS,
     "topicSettings": settings(TOPIC_SETTINGS),
     "loadBalancer": record(
         loadBalancerClass=TEXT,
@@ -131,7 +142,7 @@ DEFINITIONS: dict[str, Schema] = {
     "acls": array(
         record(
             "principal",
-            principal=PRINCIPAL,
+            principal={"type": "string", "pattern": "^(User:[^;]+|Group:.+)$"},
             role={"enum": sorted(path.stem for path in ROLE_FILES.glob("*.toml"))},
             operations={**array({"enum": OPERATIONS.split()}), "minItems": 1},
             host=TEXT,
@@ -210,7 +221,7 @@ def schema(values: list[Value]) -> Schema:
             group = group["properties"].setdefault(key, record())
         group["properties"][value.path[-1]] = {"description": value.description, **value.schema}
         # `null` removes a value, and the templates can do without only these.
-        if value.path[-1] != "resources":
+        if value.path[-1] != "resources" and value.path not in OPTIONAL:
             group.setdefault("required", []).append(value.path[-1])
     return {"$schema": "http://json-schema.org/draft-07/schema#", **root, "definitions": DEFINITIONS}
 

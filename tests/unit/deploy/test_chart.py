@@ -10,6 +10,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from streamkeep_chart.guards import check_settings
 from streamkeep_chart.plan import JobError
 from streamkeep_chart.provision import until_replaced
 from streamkeep_common.settings import (
@@ -237,6 +238,61 @@ def test_kubernetes_expands_nothing_in_a_users_text():
     }
     pods = json.dumps([pod_of(each) for each in release(values)])
     assert text not in pods and pods.count(text.replace("$", "$$")) == 8
+
+
+def console_of(values):
+    return pod_of(named(release(values), "Deployment", f"{NAME}-console"))["spec"]
+
+
+def test_the_console_gets_the_registrys_certified_address_and_a_password_that_the_job_creates():
+    values = SWITCHES["console"] | SWITCHES["registry"]
+    pod, plan = console_of(values), plan_of(values)
+    flags = dict(each.split("=") for each in pod["containers"][0]["args"] if "=" in each)
+    (user,), (names,) = plan.users, [each.required for each in plan.certificates if each.role == "registry"]
+    assert flags["--schema-registry"] in [f"https://{each}:8081" for each in names]
+    assert (flags["--schema-registry-user"], user.is_generated) == (user.name, True)
+    (volume,) = [it["name"] for it in pod["volumes"] if it.get("secret", {}).get("secretName") == user.secret]
+    (folder,) = [it["mountPath"] for it in pod["containers"][0]["volumeMounts"] if it["name"] == volume]
+    assert flags["--schema-registry-password-file"] == f"{folder}/password"
+    assert [each["subjects"] for each in plan.acls if each["principal"] == f"User:{user.name}"] == [["*"]]
+
+
+@pytest.mark.parametrize("args", [["--schema-registry=https://a"], ["--schema-registry", "https://a"]])
+def test_the_consoles_password_goes_to_no_other_registry(args):
+    pod = console_of({"console": SWITCHES["console"]["console"] | {"args": args}} | SWITCHES["registry"])
+    assert pod["containers"][0]["args"][-len(args) :] == args and "password" not in json.dumps(pod)
+
+
+@pytest.mark.parametrize("name", ["secret_access_key", "AWS_ACCESS_KEY_ID", "sas_key", "sse_kms_key_id"])
+def test_a_buckets_key_is_never_rendered_as_a_variable(name):
+    values = {"tier": {"enabled": True, "url": "s3://a/b", "options": {name: "hunter2"}}}
+    done = helm("template", CHART, values=values)
+    assert (
+        ("hunter2" in done.stdout + done.stderr)
+        == (name == "sse_kms_key_id")
+        != ("keysSecret" in done.stderr)
+    )
+
+
+def test_the_values_can_name_a_further_issuer_and_its_groups(tmp_path):
+    people = {
+        "issuer": "https://b.test",
+        "audience": "a",
+        "principal_prefix": "sso:",
+        "groups_claim": "groups",
+    }
+    servers = {"settings": {f"issuers.people.{name}": value for name, value in people.items()}}
+    acls = [{"principal": "Group:sso:bi", "operations": ["describe-configs"], "topics": ["*"]}]
+    values = {
+        "security": {"oidc": {"issuer": "https://a.test"}},
+        "brokers": servers,
+        "coordinators": servers,
+        "acls": acls,
+    }
+    check_settings(plan_of(values))
+    for role in SERVERS:
+        issuers = settings_of(release(values), role, 1, tmp_path).all_issuers
+        assert [each.groups_claim for each in issuers] == ["", "groups"]
 
 
 def test_a_users_alert_expression_is_used_as_written():

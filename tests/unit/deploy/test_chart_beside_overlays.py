@@ -3,13 +3,14 @@
 import copy
 import difflib
 import json
+import os
 import re
 
 import pytest
 import yaml
 
 from tests.unit.deploy.chart import NAME, SWITCHES, pod_of, release
-from tests.unit.deploy.manifests import OVERLAYS, of_kind, rendered
+from tests.unit.deploy.manifests import K8S, OVERLAYS, of_kind, rendered
 
 ONLY_FOR_NAMES = re.compile(r"POD_NAMESPACE|POD_NAME|POD_IP|POD_INDEX|NODE_IP|ZONE_LABEL|LINK_CHECKSUM")
 VALUES = {
@@ -69,6 +70,20 @@ def without_release_labels(fields):
     if role := fields.get("app.kubernetes.io/component"):
         return {"app.kubernetes.io/name": role}
     return fields
+
+
+def test_the_component_and_the_chart_connect_the_console_to_the_registry_alike(tmp_path):
+    base = os.path.relpath(K8S, tmp_path)
+    parts = [f"{base}/components/{each}" for each in ("registry", "console-registry")]
+    overlay = {"namespace": "streamkeep", "resources": [f"{base}/overlays/console"], "components": parts}
+    (tmp_path / "kustomization.yaml").write_text(json.dumps(overlay))
+    plain, chart = (
+        json.dumps(comparable(each, resources, is_spread=True), sort_keys=True)
+        for resources in (rendered(str(tmp_path)), release(SWITCHES["console"] | SWITCHES["registry"]))
+        for each in of_kind(resources, "Deployment")
+        if each["metadata"]["name"].endswith("console")
+    )
+    assert plain.replace("streamkeep-registry.$(POD_NAMESPACE)", "registry.web") == chart
 
 
 @pytest.mark.parametrize("overlay", OVERLAYS)

@@ -10,13 +10,13 @@ from streamctl.errors import did_you_mean
 from streamkeep_common.authorization.terms import (
     ALL,
     CLUSTER,
-    READ,
-    WRITE,
     MAX_RESOURCE_NAME,
     OPERATIONS,
+    READ,
     SUBJECT,
     TOPIC,
     WILDCARD,
+    WRITE,
 )
 from streamkeep_common.image.access import Acl
 from streamkeep_common.settings.toml_file import read_toml

@@ -33,7 +33,7 @@
 
 {{- define "streamkeep.settingVariables" -}}
 {{- range $name, $text := include "streamkeep.settings" . | fromJson }}
-- {name: {{ printf "STREAMKEEP_%s_%s" (last $) $name | upper }}, value: {{ include "streamkeep.literal" $text | quote }}}
+- {name: {{ printf "STREAMKEEP_%s_%s" (last $) $name | replace "." "_" | upper }}, value: {{ include "streamkeep.literal" $text | quote }}}
 {{- end }}
 {{- end -}}
 

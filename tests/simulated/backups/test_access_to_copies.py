@@ -1,0 +1,55 @@
+"""Whatever copies records keeps their protection, or says who gains access."""
+
+import pytest
+
+from streamkeep import Acl
+from streamkeep.backup.privacy import protect_copy
+from tests.sim.backups.world import with_a_bucket
+
+RULES = [
+    Acl("User:bi", "read", "topic", "sales.", prefix=True),
+    Acl("User:hr", "read", "topic", "sales.", prefix=True),
+    Acl("User:bi", "all", "topic", "sales.pay", deny=True),
+]
+
+
+def gaining(report):
+    return [(each.item, each.topic) for each in report.details if each.code == "access-widened"]
+
+
+@with_a_bucket
+async def test_a_restore_names_those_who_gain_access_under_another_name_or_in_another_cluster(world):
+    await world.create_topic("sales.pay", 1)
+    await world.east.write("sales.pay", [b"a"])
+    await world.east.admin.add_acls(RULES)
+    await world.west.admin.add_acls(RULES[:2])
+    await world.back_up()
+    for dry_run in (True, False):
+        report = await world.restore(world.east, topics=["sales.pay"], rename_to="sales.old", dry_run=dry_run)
+        assert gaining(report) == [("User:bi", "sales.old")] and "User:bi" in str(report.warnings)
+    assert not gaining(await world.restore(world.east, topics=["sales.pay"], rename_to="private"))
+    assert gaining(await world.restore(topics=["sales.pay"], dry_run=True)) == [("User:bi", "sales.pay")]
+    assert not gaining(await world.restore())
+
+
+@pytest.mark.parametrize(
+    ("folder_mode", "file_mode", "closed"), [(0o755, 0o644, 0), (0o755, 0o640, 0o007), (0o700, 0o644, 0o077)]
+)
+async def test_a_copys_new_folder_is_as_private_as_the_original_and_an_open_one_is_reported(
+    tmp_path, folder_mode, file_mode, closed
+):
+    original, new, old = (tmp_path / each for each in ("original", "new", "old"))
+    original.mkdir()
+    old.mkdir()
+    usual = old.stat().st_mode
+    (original / "object").touch()
+    for path, mode in {
+        tmp_path: 0o755,
+        old: 0o755,
+        original: folder_mode,
+        original / "object": file_mode,
+    }.items():
+        path.chmod(mode)
+    assert await protect_copy(original.as_uri(), new.as_uri()) == []
+    assert new.stat().st_mode == usual & ~closed
+    assert bool(await protect_copy(original.as_uri(), old.as_uri())) == bool(closed)
