@@ -10,6 +10,7 @@
 
 {{- define "streamkeep.pod.mirror" -}}
 certificate: mirror
+tmp: 4Gi
 metrics: 7409
 {{ include "streamkeep.spread" (list . "mirror" "kubernetes.io/hostname") }}
 containers:

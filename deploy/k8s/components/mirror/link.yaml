@@ -42,10 +42,12 @@ spec:
         - {name: link, mountPath: /link, readOnly: true}
         - {name: tls, mountPath: /tls, readOnly: true}
         - {name: source, mountPath: /source, readOnly: true}
+        - {name: tmp, mountPath: /tmp}  # for drills of compacted topics
       volumes:
       - {name: link, configMap: {name: mirror}}
       - {name: tls, secret: {secretName: mirror-tls, optional: true, defaultMode: 0440}}
       - {name: source, secret: {secretName: mirror-source, defaultMode: 0440}}
+      - {name: tmp, emptyDir: {sizeLimit: 4Gi}}
 ---
 # A link serves nothing but its metrics.
 apiVersion: networking.k8s.io/v1
