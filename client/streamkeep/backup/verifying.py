@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from streamkeep.backup import stored
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
+from streamkeep.backup.findings import COPY_READABLE
 from streamkeep.backup.pieces import Piece
-from streamkeep.backup.privacy import protect_copy
 from streamkeep.backup.reports import BackupError, Progress, UnreadableObjectError, Verification, no_progress
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.bucket_urls import folder_of
 from streamkeep_common.seams.bucket import is_object_name
+from streamkeep_common.seams.real.folder_modes import protect_copy
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 
 
@@ -56,7 +58,9 @@ async def copy_backup(
     """
     backup = await archive.find(name, topics=())
     copy = await _copy_of(backup, destination)
-    exposed = await protect_copy(backup.url, copy.url)
+    details = list(backup.findings)
+    if (folder := folder_of(copy.url)) and not await protect_copy(folder_of(backup.url), folder):
+        details.append(COPY_READABLE(item=folder))
     pieces: list[Piece] = []
     due: list[Piece] = []
 
@@ -77,7 +81,7 @@ async def copy_backup(
     meter = Meter(sum(each.size_bytes for each in due), progress)
     await in_parallel(copy_piece, due)
     await copy.store()
-    return Verification(copy.info, len(pieces), [], [*backup.findings, *exposed])
+    return Verification(copy.info, len(pieces), [], details)
 
 
 async def _copy_of(backup: Backup, destination: Archive) -> Backup:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import secrets
+import random
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from http import HTTPStatus
@@ -27,7 +27,9 @@ RECHECK_INTERVAL_S = 5.0
 class Front:
     """A service asks it before every route that is not public. Its methods raise RefusalError."""
 
-    def __init__(self, clock: Clock, visitors: Visitors, audit: Audit) -> None:
+    def __init__(
+        self, clock: Clock, visitors: Visitors, audit: Audit, rng: random.Random | None = None
+    ) -> None:
         self.visitors = visitors
         self._clock = clock
         self._audit = audit
@@ -35,7 +37,7 @@ class Front:
         self._attempts = LoginAttempts(clock)
         self._undecided: dict[asyncio.Event, str] = {}
         """The address of each counted login in progress, by the event that marks its end."""
-        self._salt = secrets.token_bytes(16)
+        self._salt = (rng or random.SystemRandom()).randbytes(16)
 
     def credentials(self, authorization: str, call: Call) -> Credentials:
         """Return the credentials in an Authorization header, unchecked."""

@@ -3,8 +3,14 @@
 import pytest
 
 from streamkeep import Acl
-from streamkeep.backup.privacy import protect_copy
+from streamkeep.mirror.operations.failback import failback
+from streamkeep_common.seams.real.folder_modes import protect_copy
 from tests.sim.backups.world import with_a_bucket
+from tests.sim.regions import in_two_regions
+from tests.simulated.mirror_operations.scenes import (
+    disaster,
+    fail_over,
+)
 
 RULES = [
     Acl("User:bi", "read", "topic", "sales.", prefix=True),
@@ -32,6 +38,17 @@ async def test_a_restore_names_those_who_gain_access_under_another_name_or_in_an
     assert not gaining(await world.restore())
 
 
+@in_two_regions
+async def test_a_failover_and_a_failback_name_those_who_gain_access_to_the_saved_records(regions):
+    config = await disaster(regions)
+    rules = [Acl("User:*", "read", "topic", "*"), Acl("Group:interns", "read", "topic", "t", deny=True)]
+    for region, operation in ((regions.west, fail_over), (regions.east, failback)):
+        await region.admin.add_acls(rules)
+        for dry_run in (True, False):
+            report = await regions.operate(operation, config, dry_run=dry_run)
+            assert gaining(report) == [("Group:interns", "t.diverged")]
+
+
 @pytest.mark.parametrize(
     ("folder_mode", "file_mode", "closed"), [(0o755, 0o644, 0), (0o755, 0o640, 0o007), (0o700, 0o644, 0o077)]
 )
@@ -50,6 +67,6 @@ async def test_a_copys_new_folder_is_as_private_as_the_original_and_an_open_one_
         original / "object": file_mode,
     }.items():
         path.chmod(mode)
-    assert await protect_copy(original.as_uri(), new.as_uri()) == []
+    assert await protect_copy(str(original), str(new))
     assert new.stat().st_mode == usual & ~closed
-    assert bool(await protect_copy(original.as_uri(), old.as_uri())) == bool(closed)
+    assert await protect_copy(str(original), str(old)) == (not closed)

@@ -8,31 +8,24 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from streamkeep.backup import findings
-from streamkeep_common.bucket_urls import folder_of
-from streamkeep_common.findings import Finding
 
+async def protect_copy(original: str | None, copy: str) -> bool:
+    """Create the folder `copy`, closed to those who cannot read `original` (None for an object store).
 
-async def protect_copy(original_url: str, copy_url: str) -> list[Finding]:
-    """Create the copy's folder, closed to those who cannot read the original.
-
-    A folder that exists keeps its mode, since others may depend on it, and is reported if that is wider.
+    Returns False if it is open to more users. A folder that exists keeps its mode, on which they may depend.
     """
-    original, copy = folder_of(original_url), folder_of(copy_url)
-    if copy is None or os.name != "posix":
-        return []
-    return await asyncio.to_thread(_protect, original, copy)
+    return os.name != "posix" or await asyncio.to_thread(_protect, original, copy)
 
 
-def _protect(original: str | None, copy: str) -> list[Finding]:
+def _protect(original: str | None, copy: str) -> bool:
     closed = (
         stat.S_IRWXO if original is None else _cannot_enter(Path(original)) | _cannot_read(Path(original))
     )
     try:
         Path(copy).mkdir(0o777 & ~closed, exist_ok=True)
     except OSError:  # The first write reports what is wrong with the destination.
-        return []
-    return [findings.COPY_READABLE(item=copy)] if closed & ~_cannot_enter(Path(copy)) else []
+        return True
+    return not closed & ~_cannot_enter(Path(copy))
 
 
 def _cannot_enter(folder: Path) -> int:
