@@ -114,6 +114,11 @@ class FetchLink:
         if credit_bytes := reader.take_credit():
             self._stream.grant(reader.subscription, credit_bytes)
 
+    def raise_credit(self, reader: PartitionReader, credit_bytes: int) -> None:
+        """Let the broker send `credit_bytes` from now on to a subscribed reader without a window."""
+        self._stream.grant(reader.subscription, credit_bytes - reader.credit_bytes)
+        reader.credit_bytes = credit_bytes
+
     def end(self) -> asyncio.Task[None]:
         """Cancel the stream and return its task for the caller to await."""
         self._running.cancel()

@@ -173,6 +173,10 @@ class Member:
         """Whether the consumer has been used and is still open."""
         return self._fetcher is not None and not self.is_closed
 
+    def fetch_with(self, fetcher: Fetcher) -> None:
+        """Use this fetcher instead of the usual one. Call it before `subscribe` or `assign`."""
+        self._fetcher = fetcher
+
     async def close(self, before_leaving: Callable[[], Awaitable[None]] | None = None) -> None:
         """Close the consumer. `before_leaving` runs before it leaves its group, while offsets can still be
         committed.

@@ -2,7 +2,7 @@
 
 `position` is the next offset to return and `fetch_offset` the next to request; the records between them are
 buffered. The broker may send at most `window_bytes`, plus one batch, beyond what the application has
-consumed.
+consumed. With a window of 0, the reader grants no credit by itself.
 
 This module performs no I/O.
 """
@@ -84,6 +84,8 @@ class PartitionReader:
         """Whether a rebalance has paused the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0
         """The leader epoch of the last record before the position, or 0 if unknown."""
+        self.credit_bytes = 0
+        """With a window of 0, how much the broker may still send. A large batch makes it negative."""
         self._window_bytes = window_bytes
         self._null_headers = null_headers
         self._isolation = isolation_level(isolation)
@@ -110,6 +112,14 @@ class PartitionReader:
         self._buffer.clear()
         self.buffered_bytes = self._delivered_bytes = 0
 
+    def discard(self) -> None:
+        """Drop the buffered batches, so that the next subscription fetches them again."""
+        if self._buffer:
+            first = self._buffer[0]
+            self._last_read_epoch = (first.batch if isinstance(first, _Fetched) else first).leader_epoch
+            self.fetch_offset, self.buffered_bytes = self.position, 0
+            self._buffer.clear()
+
     def reset(self, offset: int) -> None:
         """Resume fetching at `offset`, because the previous fetch offset was out of range. Batches that are
         already buffered are still returned first.
@@ -126,7 +136,7 @@ class PartitionReader:
         number that identifies this fetch; data that arrives for earlier numbers is ignored from now on.
         """
         self.subscription = subscription
-        self._delivered_bytes = 0
+        self._delivered_bytes = self.credit_bytes = 0
         return FetchStart(
             subscription=subscription,
             topic_id=self.topic_id,
@@ -165,8 +175,9 @@ class PartitionReader:
             if batch.base_offset > self.fetch_offset:
                 self._fail_on_gap(batch.base_offset)
                 return
+            size_bytes = FRAME_HEADER_BYTES + len(payload)
+            self.credit_bytes -= size_bytes
             if next_offset > self.fetch_offset:
-                size_bytes = FRAME_HEADER_BYTES + len(payload)
                 is_hidden = not batch.record_count or batch in aborted
                 self._buffer.append(_Fetched(batch, self.fetch_offset, size_bytes, is_hidden=is_hidden))
                 self.buffered_bytes += size_bytes
@@ -220,7 +231,7 @@ class PartitionReader:
         self.buffered_bytes -= size_bytes
         self._delivered_bytes += size_bytes
         self.position = next_offset if self._buffer else self.fetch_offset  # jumps after an offset reset
-        self.position_epoch = leader_epoch
+        self.position_epoch = leader_epoch if self._buffer else self._last_read_epoch
 
     def put_back(self, batch: ConsumedBatch) -> None:
         """Return an undelivered batch to the front of the buffer."""
@@ -243,7 +254,7 @@ class PartitionReader:
         """Return the flow-control credit to grant the broker now, in bytes. To save messages, it is 0 until
         the application has consumed half of the prefetch window.
         """
-        if self.subscription == NOT_SUBSCRIBED or self._delivered_bytes * 2 < self._window_bytes:
+        if self.subscription == NOT_SUBSCRIBED or not 0 < self._window_bytes <= self._delivered_bytes * 2:
             return 0
         credit, self._delivered_bytes = self._delivered_bytes, 0
         return credit

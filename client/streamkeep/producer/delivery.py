@@ -38,6 +38,7 @@ class _Outcome(NamedTuple):
     end: int
     base_offset: int
     error: StreamkeepError | None
+    may_be_stored: bool = True
 
 
 class Receipt:
@@ -61,8 +62,8 @@ class Receipt:
         """
         self._settle(_Outcome(first, first + count, base_offset, None))
 
-    def fail(self, first: int, count: int, error: StreamkeepError) -> None:
-        self._settle(_Outcome(first, first + count, UNKNOWN_OFFSET, error))
+    def fail(self, first: int, count: int, error: StreamkeepError, *, may_be_stored: bool = True) -> None:
+        self._settle(_Outcome(first, first + count, UNKNOWN_OFFSET, error, may_be_stored))
 
     def is_settled(self, index: int) -> bool:
         return self._outcome(index) is not None
@@ -251,3 +252,24 @@ class Deliveries(Sequence[Delivery]):
                     by_input[index] = delivery_of(receipt, at)
             self._items = [by_input[index] for index in range(self._count)]
         return self._items
+
+
+def may_be_stored(delivery: Delivery) -> bool:
+    """Return False if the record has failed without any attempt that could have stored it."""
+    outcome = delivery._receipt._outcome(delivery._index)
+    return outcome is None or outcome.may_be_stored
+
+
+def positions_of(deliveries: Deliveries) -> list[tuple[int, int]]:
+    """Return the partition and offset of each acknowledged record, much faster than their `result` does."""
+    positions = [(0, 0)] * len(deliveries)
+    for receipt, first, inputs in deliveries._spans:
+        at = first
+        while at < first + len(inputs):
+            (_, partition, offset, _), end = receipt.metadata(at), receipt.settled_up_to(at)
+            step = int(offset != UNKNOWN_OFFSET)
+            for index in inputs[at - first : end - first]:
+                positions[index] = partition, offset
+                offset += step
+            at = end
+    return positions

@@ -56,6 +56,13 @@ _DELETED_ADVICE = (
     "when ACLs no longer allow describing it."
 )
 
+_REFUSED_BEFORE_APPENDING = {
+    errors_pb2.NOT_ENOUGH_REPLICAS,
+    errors_pb2.AUTHORIZATION_FAILED,
+    errors_pb2.INTERNAL_TOPIC,
+    errors_pb2.READ_ONLY_TOPIC,
+}
+
 STUCK_S = 2.0
 """How long records may be stuck in the producer before a warning is logged."""
 
@@ -156,7 +163,7 @@ class Sender:
         queue, code = sent.queue, result.error.code
         self.counts.answered(self._client.clock.monotonic() - sent.sent_s)
         action = action_for(code)
-        if code == errors_pb2.NOT_ENOUGH_REPLICAS:
+        if code in _REFUSED_BEFORE_APPENDING:
             sent.batch.unrefused -= 1
         if action is Action.DONE:
             if queue.sequencer.acknowledge(sent.batch, sent.attempt):
@@ -252,7 +259,9 @@ class Sender:
     def _settle_failed(self, batches: list[Batch], error: StreamkeepError) -> None:
         for batch in batches:
             self.counts.failed(batch)
-            batch.receipt.fail(batch.first_index, batch.record_count, error)
+            batch.receipt.fail(
+                batch.first_index, batch.record_count, error, may_be_stored=batch.unrefused > 0
+            )
             self._pool.give(batch.reserved)
 
     # --- retries and routing ---

@@ -59,7 +59,8 @@ class Demand:
 class ByteWindow:
     """Limits the decoded size of the jobs that have not started. Jobs start in the order of their arrival."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: int | None = None) -> None:
+        self.max_bytes = max_bytes or MAX_UNSTARTED_BYTES
         self.received_bytes = 0
         """The size of all leases on the current stream."""
         self._leases: deque[tuple[int, int]] = deque()
@@ -81,4 +82,4 @@ class ByteWindow:
 
     def limit(self, waiting_bytes: int) -> int:
         """Return the total size up to which the broker may send leases on the current stream."""
-        return self.received_bytes + max(0, MAX_UNSTARTED_BYTES - waiting_bytes)
+        return self.received_bytes + max(0, self.max_bytes - waiting_bytes)

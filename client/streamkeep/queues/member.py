@@ -23,7 +23,7 @@ from streamkeep.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.groups.membership import NEVER, GroupMember
 from streamkeep.groups.session import MemberSession
-from streamkeep.queues.demand import MAX_UNSTARTED_BYTES, YIELD_S, ByteWindow, Demand
+from streamkeep.queues.demand import YIELD_S, ByteWindow, Demand
 from streamkeep.queues.jobs import (
     AnyJob,
     Job,
@@ -90,6 +90,8 @@ class QueueMember:
         definition: queues_pb2.QueueDefinition,
         options: QueueOptions,
         decoder: BatchDecoder,
+        *,
+        max_unstarted_bytes: int | None = None,
     ) -> None:
         self.client, self.queue, self.options = client, queue, options
         self.job_type: type[AnyJob] = Job
@@ -104,7 +106,7 @@ class QueueMember:
         self._request = _join_request(queue, definition, options)
         self._session = MemberSession(client, self._request, self, extension=self)
         self._writer = LetterWriter(client, queue, definition.dead_letters)
-        self._settlements, self._window = Settlements(), ByteWindow()
+        self._settlements, self._window = Settlements(), ByteWindow(max_unstarted_bytes)
         self._demand = Demand(client.clock.monotonic())
         self._held: dict[AnyJob, None] = {}
         self._unstarted: deque[AnyJob] = deque()
@@ -256,6 +258,10 @@ class QueueMember:
     @property
     def held_count(self) -> int:
         return len(self._held)
+
+    @property
+    def has_unstored_outcomes(self) -> bool:
+        return bool(self._letters) or self._settlements.has_unanswered_outcomes
 
     @property
     def letter_refusals(self) -> list[Exception]:
@@ -532,7 +538,7 @@ class QueueMember:
         if self._sent is None or limits.capacity != self._sent.capacity:
             return True
         is_toggled = bool(limits.byte_limit) != bool(self._sent.byte_limit)
-        return is_toggled or limits.byte_limit - self._sent.byte_limit >= MAX_UNSTARTED_BYTES // 4
+        return is_toggled or limits.byte_limit - self._sent.byte_limit >= self._window.max_bytes // 4
 
     def _waiting_bytes(self) -> int:
         undecoded = sum(state_of(jobs[0]).lease.decoded_bytes for jobs in self._undecoded.values())

@@ -14,7 +14,7 @@ from streamkeep.errors import (
     LeaseLostError,
     StreamkeepError,
 )
-from streamkeep.queues import demand, member
+from streamkeep.queues import demand
 from streamkeep.queues.copies import RawJob
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_broker.groups.queues import hosted, links
@@ -322,8 +322,7 @@ def test_below_feature_level_11_a_host_stores_nothing_that_an_older_one_would_re
 
 
 def test_a_worker_holds_few_bytes_of_jobs_that_it_has_not_started(monkeypatch):
-    for module in (demand, member):
-        monkeypatch.setattr(module, "MAX_UNSTARTED_BYTES", 100 * KIB)
+    monkeypatch.setattr(demand, "MAX_UNSTARTED_BYTES", 100 * KIB)
 
     async def story(world):
         async with Producer(world.client, compression="zstd") as world.producer:
@@ -342,8 +341,7 @@ def test_a_worker_holds_few_bytes_of_jobs_that_it_has_not_started(monkeypatch):
 
 @pytest.mark.parametrize("part", ["key", "value", "header"])
 def test_the_large_jobs_of_a_batch_count_with_their_own_size(part, monkeypatch):
-    for module in (demand, member):
-        monkeypatch.setattr(module, "MAX_UNSTARTED_BYTES", 25 * KIB)
+    monkeypatch.setattr(demand, "MAX_UNSTARTED_BYTES", 25 * KIB)
     large = [bytes(10 * KIB)] + [b""] * 19
     small = [b""] * 20
 

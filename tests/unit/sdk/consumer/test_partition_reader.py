@@ -87,3 +87,23 @@ def test_after_a_reset_below_what_is_buffered_no_new_record_is_skipped() -> None
     new = [b"new %d" % offset for offset in range(6, 12)]
     reader.receive(fetched(new, 6, leader_epoch=2))
     assert taken(reader) == old + new
+
+
+def test_the_position_has_the_epoch_of_aborted_records_that_it_passed_before_a_batch_was_put_back():
+    reader = make_reader()
+    reader.receive(fetched([b"a", b"b"], 0))
+    reader.receive(fetched([b"aborted"], 2, leader_epoch=2))
+    reader._buffer[-1].is_hidden = True
+    reader.put_back(reader.take().split(1)[1])
+    assert taken(reader) == [b"b"]
+    assert (reader.position, reader.position_epoch) == (3, 2)
+
+
+def test_discarded_batches_are_fetched_again_and_still_checked_for_truncation():
+    reader = make_reader()
+    reader.receive(fetched([b"a", b"b"], 0))
+    reader.receive(fetched([b"c"], 2, leader_epoch=2))
+    reader.put_back(reader.take().split(1)[1])
+    reader.discard()
+    start = reader.subscribe(2, leader_epoch=2)
+    assert (start.offset, start.last_read_epoch, reader.buffered_bytes) == (1, 1, 0)

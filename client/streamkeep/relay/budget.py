@@ -1,0 +1,62 @@
+"""One limit on the bytes of records that a process holds. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Literal, Self, get_args
+
+Use = Literal["requests", "fetched", "jobs", "responses"]
+
+
+class MemoryBudget:
+    """Counts bytes by their use. Each use may grow while the total is below `limit_bytes`.
+
+    It may also grow while it has less than an eighth of the limit, so that the others cannot starve it.
+    """
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.used_bytes: dict[Use, int] = dict.fromkeys(get_args(Use), 0)
+        self._waiting: dict[Callable[[], None], None] = {}
+
+    def has_room(self, use: Use) -> bool:
+        used = self.used_bytes
+        return used[use] < self.limit_bytes // 8 or sum(used.values()) < self.limit_bytes
+
+    def when_room(self, fetch: Callable[[], None]) -> None:
+        """Call `fetch` once there is room for fetched records, after those that have waited longer."""
+        self._waiting[fetch] = None
+        self._serve()
+
+    def withdraw(self, fetch: Callable[[], None]) -> None:
+        self._waiting.pop(fetch, None)
+
+    def add(self, use: Use, size_bytes: int) -> None:
+        """Count more bytes, or fewer if `size_bytes` is negative."""
+        self.used_bytes[use] += size_bytes
+        if size_bytes < 0:
+            self._serve()
+
+    def _serve(self) -> None:
+        while self._waiting and self.has_room("fetched"):
+            del self._waiting[fetch := next(iter(self._waiting))]
+            fetch()
+
+
+class Share:
+    """The bytes that one holder counts against a budget. The end of a `with` block gives them back."""
+
+    def __init__(self, budget: MemoryBudget, use: Use, size_bytes: int = 0) -> None:
+        self._budget, self._use = budget, use
+        self.size_bytes = 0
+        self.resize(size_bytes)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.resize(0)
+
+    def resize(self, size_bytes: int) -> None:
+        before, self.size_bytes = self.size_bytes, size_bytes
+        self._budget.add(self._use, size_bytes - before)
