@@ -19,15 +19,17 @@ from grpc_tools import protoc
 
 ROOT = Path(__file__).resolve().parent.parent
 PROTOS = ROOT / "protos"
+SOURCE_ROOTS = (PROTOS, ROOT / "client")
+"""The cluster's protos, and the gateway's."""
 GENERATED = ("*_pb2.py", "*_pb2.pyi", "*_pb2_grpc.py", "*_pb2_grpc.pyi")
 
 
-def generate(out: Path) -> None:
+def generate(out: Path, root: Path = PROTOS) -> None:
     """Messages for every file; gRPC stubs only where the file has a service."""
-    sources = sorted(PROTOS.rglob("*.proto"))
+    sources = sorted(root.rglob("*.proto"))
     with_service = [path for path in sources if "\nservice " in path.read_text()]
-    run_protoc([f"--python_out={out}", f"--mypy_out=quiet:{out}"], sources)
-    run_protoc([f"--grpc_python_out={out}", f"--mypy_grpc_out=quiet:{out}"], with_service)
+    run_protoc(root, [f"--python_out={out}", f"--mypy_out=quiet:{out}"], sources)
+    run_protoc(root, [f"--grpc_python_out={out}", f"--mypy_grpc_out=quiet:{out}"], with_service)
     name_the_floors(out)
 
 
@@ -45,17 +47,17 @@ def name_the_floors(out: Path) -> None:
         path.write_text(re.sub(r"(?<=GRPC_GENERATED_VERSION = ')[\d.]+", floors["grpcio"], text))
 
 
-def run_protoc(outputs: list[str], sources: list[Path]) -> None:
+def run_protoc(root: Path, outputs: list[str], sources: list[Path]) -> None:
     bin_dir = Path(sys.executable).parent
     status = protoc.main(
         [
             "protoc",
-            f"-I{PROTOS}",
+            f"-I{root}",
             f"-I{resources.files('grpc_tools') / '_proto'}",
             f"--plugin=protoc-gen-mypy={bin_dir / 'protoc-gen-mypy'}",
             f"--plugin=protoc-gen-mypy_grpc={bin_dir / 'protoc-gen-mypy_grpc'}",
             *outputs,
-            *(str(path.relative_to(PROTOS)) for path in sources),
+            *(str(path.relative_to(root)) for path in sources),
         ]
     )
     if status != 0:
@@ -66,16 +68,16 @@ def generated_files(root: Path) -> set[Path]:
     return {path.relative_to(root) for pattern in GENERATED for path in root.rglob(pattern)}
 
 
-def stale_files() -> list[Path]:
+def stale_files(root: Path) -> list[Path]:
     with tempfile.TemporaryDirectory() as folder:
         fresh = Path(folder)
-        generate(fresh)
-        names = generated_files(fresh) | generated_files(PROTOS)
+        generate(fresh, root)
+        names = generated_files(fresh) | generated_files(root)
         return sorted(
             name
             for name in names
-            if not ((fresh / name).exists() and (PROTOS / name).exists())
-            or not filecmp.cmp(fresh / name, PROTOS / name, shallow=False)
+            if not ((fresh / name).exists() and (root / name).exists())
+            or not filecmp.cmp(fresh / name, root / name, shallow=False)
         )
 
 
@@ -83,11 +85,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="compare, write nothing")
     if not parser.parse_args().check:
-        generate(PROTOS)
+        for root in SOURCE_ROOTS:
+            generate(root, root)
         return 0
-    stale = stale_files()
+    stale = [root.name / name for root in SOURCE_ROOTS for name in stale_files(root)]
     for name in stale:
-        print(f"stale: protos/{name}; run `make protos`", file=sys.stderr)
+        print(f"stale: {name}; run `make protos`", file=sys.stderr)
     return 1 if stale else 0
 
 

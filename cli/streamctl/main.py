@@ -26,6 +26,10 @@ SECTIONS = {
             "Show the cluster in a web browser: health, topics, records, groups, SQL and more.",
         ),
         "registry": LazyCommand("streamctl.commands.registry:registry", "Run the built-in schema registry."),
+        "gateway": LazyCommand(
+            "streamctl.commands.gateway:gateway",
+            "Serve a simple gRPC and HTTP API, for programs in any language.",
+        ),
         "cheat": LazyCommand(
             "streamctl.commands.cheat.command:cheat", "Show worked examples, a page at a time."
         ),

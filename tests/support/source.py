@@ -39,6 +39,8 @@ def _read(*roots: str) -> list[Module]:
     for path in sorted(path for root in roots for path in (ROOT / root).rglob("*.py")):
         if "node_modules" in path.parts:
             continue  # of the foreign client in node, which are nobody's here
+        if path.stem.endswith(("_pb2", "_pb2_grpc")):
+            continue
         text = path.read_text(encoding="utf-8")
         found.append(Module(path.relative_to(ROOT).as_posix(), text, ast.parse(text)))
         gc.freeze()  # The trees are cached: millions of objects that every later collection would scan.

@@ -9,6 +9,8 @@ import stat
 import sys
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, TypeVar
 
 from streamkeep_common.platforms import IS_UNIX
@@ -18,15 +20,18 @@ _HANGUP: signal.Signals | None = getattr(signal, "SIGHUP", None)  # Windows has 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, *([_HANGUP] if _HANGUP else []))
 
 
-def run(work: Coroutine[Any, Any, T], *, for_reader: bool = False) -> T:
+def run(work: Coroutine[Any, Any, T], *, for_reader: bool = False, is_server: bool = False) -> T:
     """Like asyncio.run, but a signal such as Ctrl-C cancels `work`, and then raises KeyboardInterrupt.
 
     KeyboardInterrupt is not raised if `work` handles the cancellation. With `for_reader`, BrokenPipeError is
     raised as soon as the program that reads stdout closes the pipe, even while nothing is being written.
+    A server runs on uvloop, if that is installed.
     """
     before = {number: signal.signal(number, _interruption.on_signal) for number in heeded_signals()}
     try:
-        return asyncio.run(_interruption.around(work, for_reader=for_reader))
+        runner = import_module("uvloop") if is_server and find_spec("uvloop") else asyncio
+        result: T = runner.run(_interruption.around(work, for_reader=for_reader))
+        return result
     except asyncio.CancelledError:
         raise _interruption.cause or KeyboardInterrupt() from None
     finally:

@@ -1,0 +1,113 @@
+"""Cursors: in pages, server-sent events and gRPC's Read."""
+
+import asyncio
+from dataclasses import replace
+
+import jsonschema
+
+from streamkeep import Producer
+from streamkeep.gateway.v1 import gateway_pb2 as pb
+from streamkeep.relay import Cursor
+from tests.integration.gateway.clients import events, fails, gateway_of, receive
+
+
+async def test_pages_return_every_record_once_and_fit_the_openapi_document(cluster, gateway):
+    topic = cluster.topic(partitions=3)
+    for partition in range(3):
+        await gateway.publish(topic, *[b"\xff"] * 20, partition=partition, headers=[pb.Header(name="h")])
+    document = (await gateway.http.get("/openapi.json")).json()
+    page, seen = {"cursor": "earliest", "more": True}, []
+    while page["more"]:
+        page = await gateway.page(topic, start=page["cursor"], limit=7)
+        jsonschema.validate(page, {**document, "$ref": "#/components/schemas/Page"})
+        assert len(page["records"]) == min(7, 60 - len(seen))
+        seen += [(each["partition"], each["offset"]) for each in page["records"]]
+    assert sorted(seen, key=lambda each: each[0]) == [(p, n) for p in range(3) for n in range(20)]
+    waiting = asyncio.create_task(gateway.values(topic, start=page["cursor"], wait_ms=30_000))
+    await gateway.publish(topic, b"later")
+    assert await waiting == ["later"]
+
+
+async def test_every_event_id_resumes_on_another_gateway(cluster, gateway):
+    topic = cluster.topic(partitions=2)
+    path = f"/v1/topics/{topic}/events"
+    await gateway.publish(topic, b"before")
+    async with gateway.http.stream("GET", path) as response:
+        stream = events(response)
+        seen = [await anext(stream)]
+        await gateway.publish(topic, b"a\n\ndata: x", b"b", partition=0)
+        await gateway.publish(topic, b"c", b"d", partition=1)
+        while len(seen) < 5:
+            seen += [event] if (event := await anext(stream))[0] == "message" else []
+    async with gateway_of(cluster) as other:
+        for count, (_, cursor, _) in enumerate(seen, start=1):
+            assert sorted(await other.values(topic, start=cursor)) == sorted(
+                it["value"] for *_, it in seen[count:]
+            )
+        async with other.http.stream(
+            "GET", f"{path}?start=earliest", headers={"last-event-id": seen[3][1]}
+        ) as response:
+            stream = events(response)
+            assert [await anext(stream), await anext(stream)] == [("position", seen[3][1], {}), seen[4]]
+
+
+async def test_a_cursor_whose_records_are_gone_or_replaced_is_an_error(cluster, gateway, admin, topic):
+    async def is_refused(cursor):
+        await gateway.page(topic, 410, start=cursor)
+        assert (await gateway.http.get(f"/v1/topics/{topic}/events?start={cursor}")).status_code == 410
+        await fails(gateway.rpc.Read(pb.ReadRequest(topic=topic, start=cursor)).read(), "OUT_OF_RANGE")
+
+    await gateway.publish(topic, b"a", b"b", b"c")
+    cursor = (await gateway.page(topic, limit=1))["cursor"]
+    parsed = Cursor.parse(cursor, ())
+    cluster.stop_broker(1)
+    cluster.start_broker(1)
+    await gateway.publish(topic, b"d", b"e")
+    assert await gateway.values(topic, start=cursor) == list("bcde")
+    await is_refused(
+        str(replace(parsed, positions={0: (4, parsed.positions[0][1])}))
+    )  # A lost leader's record
+    await admin.delete_records({(topic, 0): 2})
+    await is_refused(cursor)
+    await admin.delete_topic(topic)
+    cluster.create_topic(topic)
+    await gateway.publish(topic, b"x", b"y")
+    await is_refused(cursor)
+
+
+async def test_readers_can_choose_partitions_and_a_key(cluster, gateway):
+    topic = cluster.topic(partitions=2)
+    for value, key, partition in ((b"1", b"a", 0), (b"2", b"b", 1), (b"3", b"a", 1)):
+        await gateway.publish(topic, value, key=key, partition=partition)
+    assert await gateway.values(topic, partition=1, key="a") == ["3"]
+    cursor = (await gateway.page(topic, partition=1, limit=1))["cursor"]
+    assert await gateway.values(topic, partition=1, start=cursor) == ["3"]
+    await gateway.page(topic, 400, start=cursor)
+    await gateway.page(topic, 400, start=cursor[:-1], partition=1)
+    await gateway.page(topic, 404, partition=2)
+
+
+async def test_new_partitions_are_read_from_their_start(gateway, admin, topic, monkeypatch):
+    for module in ("reading", "callers"):
+        monkeypatch.setattr(f"streamkeep.gateway.{module}.HEARTBEAT_S", 0.1)
+    stream = gateway.rpc.Read(pb.ReadRequest(topic=topic))
+    cursor = (await stream.read()).cursor
+    await admin.add_partitions(topic, 2)
+    await gateway.publish(topic, b"new", partition=1)
+    assert [each.value for each in await receive(stream, 1)] == [b"new"]
+    assert await gateway.values(topic, start=cursor) == ["new"]
+    await admin.delete_topic(topic)
+    await fails(receive(stream, 1), "NOT_FOUND")
+
+
+async def test_readers_get_committed_records_only(cluster, gateway, topic):
+    async with Producer(cluster.bootstrap, transactional_id=topic) as producer:
+        for ending in ("abort", "commit"):
+            transaction = await producer.begin_transaction()
+            await transaction.send_and_wait(topic, ending.encode())
+            assert await gateway.values(topic) == []
+            await getattr(transaction, ending)()
+    assert await gateway.values(topic, wait_ms=30_000) == ["commit"]
+    for kind in ("group", "queue"):
+        stream = await gateway.join(topic, **{kind: topic + kind})
+        assert [each.value for each in await receive(stream, 1)] == [b"commit"]
