@@ -1,7 +1,7 @@
 """A reader's position in a topic, as text that any process can resume from. This module performs no I/O.
 
-The text is `TOPIC_ID.OFFSET-EPOCH.OFFSET-EPOCH.CHECKSUM` in hexadecimal, with a pair for each partition.
-Clients store it, so later releases must read this form.
+The text is `TOPIC_ID-CLUSTER_EPOCH.OFFSET-EPOCH.CHECKSUM` in hexadecimal, with an offset and a leader epoch
+for each partition. Clients store it, so later releases must read this form.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from streamkeep.consumer.records import ConsumedBatch
 MAX_PARTITIONS = 500
 """With more, a cursor would not fit into the 8 KiB that proxies allow for a header."""
 
+_HEX = "[0-9a-f]"
 _FORM = re.compile(
-    rf"[0-9a-f]{{32}}(\.[0-9a-f]{{1,16}}-[0-9a-f]{{1,8}}){{1,{MAX_PARTITIONS}}}\.[0-9a-f]{{8}}"
+    rf"{_HEX}{{32}}-{_HEX}{{1,16}}(\.{_HEX}{{1,16}}-{_HEX}{{1,8}}){{1,{MAX_PARTITIONS}}}\.{_HEX}{{8}}"
 )
 
 
@@ -29,6 +30,7 @@ class Cursor:
     """
 
     topic_id: bytes
+    cluster_epoch: int
     chosen: tuple[int, ...]
     positions: dict[int, tuple[int, int]]
 
@@ -37,10 +39,14 @@ class Cursor:
         """Raises ValueError unless the text is an undamaged cursor for these partitions."""
         if not _FORM.fullmatch(text):
             raise ValueError(f"start must be 'earliest', 'latest' or a whole cursor, not {text[:80]!r}")
-        topic_id, *pairs, _ = text.split(".")
+        origin, *pairs, _ = text.split(".")
+        topic_id, cluster_epoch = origin.split("-")
         positions = [(int(offset, 16), int(epoch, 16)) for offset, epoch in (it.split("-") for it in pairs)]
         cursor = cls(
-            bytes.fromhex(topic_id), chosen, dict(zip(chosen or range(len(pairs)), positions, strict=False))
+            bytes.fromhex(topic_id),
+            int(cluster_epoch, 16),
+            chosen,
+            dict(zip(chosen or range(len(pairs)), positions, strict=False)),
         )
         if str(cursor) != text or any(offset >= 2**63 or epoch >= 2**31 for offset, epoch in positions):
             raise ValueError("the cursor is damaged, or was made for another choice of partitions")
@@ -60,7 +66,7 @@ class Cursor:
 
     def _parts(self) -> dict[int | None, bytes]:
         pairs = {number: b"%x-%x" % position for number, position in self.positions.items()}
-        return dict([(None, self.topic_id.hex().encode()), *pairs.items()])
+        return dict([(None, f"{self.topic_id.hex()}-{self.cluster_epoch:x}".encode()), *pairs.items()])
 
     def _seed(self) -> int:
         return crc32(b",".join(b"%d" % number for number in self.chosen))

@@ -34,6 +34,7 @@ class TopicReader:
         self, client: Client, budget: MemoryBudget, topic: str, partitions: Iterable[int] = ()
     ) -> None:
         self._client, self._topic, self._topic_id = client, topic, b""
+        self._cluster_epoch = 0
         self._chosen = tuple(sorted(set(partitions)))
         self._fetcher = BudgetFetcher(client, budget)
 
@@ -43,6 +44,7 @@ class TopicReader:
         await self._client.metadata.learn([TopicPartition(self._topic, 0)], force=True)
         view = await self._client.metadata.topic(self._topic, timeout_s=self._client.request_timeout_s)
         self._topic_id = view.topic_id
+        self._cluster_epoch = (cursor or self._client.metadata.view).cluster_epoch
         if cursor is None:
             self._assign(view, await self._look_up(view, "latest" if start == "latest" else "earliest"))
         elif cursor.topic_id != view.topic_id or max(cursor.positions) >= len(view.partitions):
@@ -50,10 +52,11 @@ class TopicReader:
                 f"the cursor is from another topic or cluster, or '{self._topic}' was recreated or restored"
             )
         else:
+            self._check_cluster_epoch()
             self._assign(view, cursor.positions)
         is_answered = await self._until_answered(any, self._client.request_timeout_s)
         if not await self._until_answered(all, _PATIENCE_S):
-            self._check_epochs(view)
+            self._check_leader_epochs(view)
         for reader in self._fetcher.readers.values():
             if reader.failure is not None:
                 raise reader.failure
@@ -68,7 +71,7 @@ class TopicReader:
         """The position after the records that `take` has returned."""
         readers = self._fetcher.readers.items()
         positions = {each.partition: (reader.position, reader.position_epoch) for each, reader in readers}
-        return Cursor(self._topic_id, self._chosen, positions)
+        return Cursor(self._topic_id, self._cluster_epoch, self._chosen, positions)
 
     @property
     def is_at_end(self) -> bool:
@@ -85,6 +88,7 @@ class TopicReader:
                     while not batches and fetcher.moves == moves:
                         await fetcher.wait()
                         batches = self._take_fetched(max_records)
+        self._check_cluster_epoch()
         view = self._client.metadata.view.topics.get(self._topic)
         if (
             view
@@ -142,7 +146,14 @@ class TopicReader:
                 return True
         return False
 
-    def _check_epochs(self, view: TopicView) -> None:
+    def _check_cluster_epoch(self) -> None:
+        """A cluster that was restored from its directories repeats leader epochs, so they prove nothing."""
+        if self._cluster_epoch != self._client.metadata.view.cluster_epoch:
+            raise OffsetOutOfRangeError(
+                "the cluster has been recovered by force, so other records may have the cursor's offsets"
+            )
+
+    def _check_leader_epochs(self, view: TopicView) -> None:
         """Refuse a cursor from a history that the cluster has lost. Brokers would ask to retry it forever."""
         for each, reader in self._fetcher.readers.items():
             is_ahead = reader.position_epoch > view.partition(each.partition).leader_epoch

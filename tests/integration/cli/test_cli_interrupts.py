@@ -108,6 +108,7 @@ def test_a_benchmark_that_is_interrupted_shows_what_it_has_measured(streamctl: S
 ASKING = {
     "whoami": "",
     "console": "",
+    "gateway": "--listen 127.0.0.1:0 --grpc-listen 127.0.0.1:0",
     "registry run": "--listen 127.0.0.1:0",
     "tier adopt": "--yes",
     "tier enable": "s3://archive/prod",

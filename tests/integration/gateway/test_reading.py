@@ -67,6 +67,7 @@ async def test_a_cursor_whose_records_are_gone_or_replaced_is_an_error(cluster, 
     await is_refused(
         str(replace(parsed, positions={0: (4, parsed.positions[0][1])}))
     )  # A lost leader's record
+    await is_refused(str(replace(parsed, cluster_epoch=parsed.cluster_epoch - 1)))
     await admin.delete_records({(topic, 0): 2})
     await is_refused(cursor)
     await admin.delete_topic(topic)

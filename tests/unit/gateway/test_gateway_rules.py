@@ -22,7 +22,7 @@ from tests.support.source import ROOT
 
 @given(st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers(0, 2**31 - 1)), min_size=1), st.data())
 def test_a_cursor_survives_as_text_and_a_damaged_one_is_refused(positions, data):
-    text = str(cursor := Cursor(bytes(range(16)), (), dict(enumerate(positions))))
+    text = str(cursor := Cursor(bytes(range(16)), 1, (), dict(enumerate(positions))))
     assert Cursor.parse(text, ()) == cursor
     at = data.draw(st.integers(0, len(text) - 1))
     for damaged in (
@@ -35,8 +35,8 @@ def test_a_cursor_survives_as_text_and_a_damaged_one_is_refused(positions, data)
 
 
 def test_a_stored_cursor_keeps_its_meaning():
-    assert Cursor.parse("00000000000000000000000000000000.ff-1.0-0.d75f347d", (2, 5)) == Cursor(
-        bytes(16), (2, 5), {2: (255, 1), 5: (0, 0)}
+    assert Cursor.parse("00000000000000000000000000000000-1.ff-1.0-0.60abfbb0", (2, 5)) == Cursor(
+        bytes(16), 1, (2, 5), {2: (255, 1), 5: (0, 0)}
     )
 
 

@@ -25,23 +25,23 @@ def new_records(batch: shapes.Batch) -> NewRecords:
     return NewRecords(*zip(*rows, strict=True))
 
 
-def _given(name: str, text: shapes.Text, data: bytes | UnsetType, json: Raw = shapes.ABSENT) -> bytes | None:
-    if (text is not UNSET) + (data is not UNSET) + bool(json) > 1:
+def _given(name: str, text: shapes.Text, data: bytes | UnsetType, json: shapes.Json = UNSET) -> bytes | None:
+    if (text is not UNSET) + (data is not UNSET) + (json is not UNSET) > 1:
         raise ValueError(f"has its {name} in more than one form")
     if text is not UNSET:
         return None if text is None else text.encode()
     if data is not UNSET:
         return data
-    if not json and name != "key":
+    if json is UNSET and name != "key":
         raise ValueError(f'lacks a {name}; for a null one, such as a tombstone, give "value": null')
-    return _compact(json) if json else None
+    return None if json is UNSET else _compact(json)
 
 
 def confluent_records(batch: shapes.ConfluentBatch, partition: int | None, *, is_json: bool) -> NewRecords:
     """`partition` is the one in the path, if any."""
 
-    def stored(given: Raw) -> bytes | None:
-        if bytes(given) in (b"", b"null"):
+    def stored(given: shapes.Json) -> bytes | None:
+        if given is UNSET or bytes(given) == b"null":
             return None
         return _compact(given) if is_json else msgspec.json.decode(given, type=bytes)
 

@@ -9,9 +9,7 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from streamkeep.gateway.options import MAX_HTTP_RECORDS, TIMEOUT_S
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_PARTITIONS_PER_TOPIC, MAX_TIMESTAMP_MS
 
-ABSENT = Raw()
-"""The default of a field that takes any JSON. Unlike null, it is empty."""
-
+Json = Raw | UnsetType
 Partition = Annotated[int, Meta(ge=0, le=MAX_PARTITIONS_PER_TOPIC - 1)]
 Text = str | UnsetType | None
 Format = Annotated[
@@ -79,10 +77,10 @@ class Content(Strict, omit_defaults=True, kw_only=True):
 
     key: Text = UNSET
     key_base64: bytes | UnsetType = UNSET
-    key_json: Raw = ABSENT
+    key_json: Json = UNSET
     value: Text = UNSET
     value_base64: bytes | UnsetType = UNSET
-    value_json: Raw = ABSENT
+    value_json: Json = UNSET
 
 
 class NewRecord(Content):
@@ -150,8 +148,8 @@ class Error(Struct, omit_defaults=True):
 class ConfluentRecord(Strict):
     """The key and value are any JSON, or base64 strings, as the content type says."""
 
-    key: Raw = ABSENT
-    value: Raw = ABSENT
+    key: Json = UNSET
+    value: Json = UNSET
     partition: Partition | None = None
 
 
