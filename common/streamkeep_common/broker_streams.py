@@ -110,6 +110,7 @@ async def _receive_loop(stream: ClientStream[Q, R], handler: StreamHandler[Q, R]
                         timeout.pause()
                         await pause
                         timeout.restart(SILENCE_S)
+                    del message  # Otherwise each of a gateway's many streams would keep its last batch.
                 return
         except TimeoutError:
             patience_s = STILL_SILENT_S

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from streamctl.commands.web import front_flags, log_as_service
 from streamctl.errors import CommandError
-from streamctl.invocation import Invocation, cluster_options, pass_invocation, usage_errors
+from streamctl.invocation import F, Invocation, cluster_options, pass_invocation, usage_errors
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
 from streamkeep_local.extras import install_command
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 _ADDRESS: dict[str, Any] = {"metavar": "HOST:PORT", "show_default": True}
 
 
-def _number(flag: str, lowest: int, default: int, text: str) -> Any:
+def _number(flag: str, lowest: int, default: int, text: str) -> Callable[[F], F]:
     return click.option(
         flag, type=click.IntRange(lowest), metavar="N", default=default, show_default=True, help=text
     )

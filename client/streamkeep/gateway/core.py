@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Any, TypeVar
 
@@ -26,6 +26,8 @@ STOPPING = "the gateway is stopping; connect again"
 _LEAVING_S = 7.0
 """How long members may take to commit and leave, after the stop timeout."""
 _RECORD_BYTES = 100
+_LARGE_RESPONSE_BYTES = 128 * 1024
+_SLOW_CLIENTS = "slow clients hold all of the gateway's --memory-bytes; try again later"
 
 
 class Gateway:
@@ -90,12 +92,22 @@ class Gateway:
         if self._streams >= self.options.max_streams:
             raise CallError(429, f"the gateway has {self._streams} open streams, which is its --max-streams")
         if self.budget.used_bytes["responses"] + self.budget.used_bytes["jobs"] >= self.budget.limit_bytes:
-            raise CallError(429, "slow clients hold all of the gateway's --memory-bytes; try again later")
+            raise CallError(429, _SLOW_CLIENTS)
         self._streams += 1
         try:
             yield
         finally:
             self._streams -= 1
+
+    async def deliver(self, data: bytes, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Write a stream's response. It cannot be taken back, so large ones must not pile up without end."""
+        if (
+            len(data) > _LARGE_RESPONSE_BYTES
+            and self.budget.used_bytes["responses"] >= 2 * self.budget.limit_bytes
+        ):
+            raise CallError(429, _SLOW_CLIENTS)
+        with Share(self.budget, "responses", 2 * len(data)):  # The transport has a copy.
+            await write(data)
 
     def check_room(self, caller: Caller) -> None:
         """Refuse a publish if the budget is full. One login, which a quota may delay, gets half of it."""

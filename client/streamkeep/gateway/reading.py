@@ -10,7 +10,7 @@ from streamkeep.gateway.callers import Caller
 from streamkeep.gateway.core import Gateway, first_of
 from streamkeep.gateway.formats import Formats, Shown
 from streamkeep.gateway.options import HEARTBEAT_S
-from streamkeep.relay import Cursor, Share, TopicReader
+from streamkeep.relay import Cursor, TopicReader
 
 
 class Selection(NamedTuple):
@@ -56,10 +56,7 @@ class Reading:
         """Write the first cursor, and then records and heartbeats, without end."""
         await write(encode(Step(self.reader.cursor, [], self.reader.cursor)))
         while True:
-            data = encode(await self._next(max_records))
-            with Share(self._gateway.budget, "responses", 2 * len(data)):  # The transport has a copy.
-                await write(data)
-            del data
+            await self._gateway.deliver(encode(await self._next(max_records)), write)
 
     async def _next(self, max_records: int) -> Step:
         now = self._gateway.clock.monotonic

@@ -27,6 +27,8 @@ from streamkeep.web.visitors import Visitors
 from streamkeep_common.seams import Clock
 from streamkeep_common.server.metrics import MetricsEndpoint
 
+_KEEP_ALIVE_S = 75
+"""Longer than proxies keep idle connections, or a publish could fail on one that is just being closed."""
 _POLL_S = 0.05
 _LAST_RESPONSES_S = 2.0
 
@@ -102,7 +104,7 @@ async def _serve_metrics(gateway: Gateway, stack: AsyncExitStack) -> None:
 def _http_server(gateway: Gateway) -> uvicorn.Server:
     options = gateway.options
     try:
-        return http_server(
+        server = http_server(
             application(gateway),
             options,
             max_connections=options.max_streams + MAX_OTHER_CALLS,
@@ -110,6 +112,8 @@ def _http_server(gateway: Gateway) -> uvicorn.Server:
         )
     except OSError as error:
         raise StartError(f"the HTTPS certificate and key cannot be loaded: {error}") from None
+    server.config.timeout_keep_alive = _KEEP_ALIVE_S
+    return server
 
 
 async def _disconnect(web: uvicorn.Server, clock: Clock) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Literal, Self, get_args
 
 Use = Literal["requests", "fetched", "jobs", "responses"]
+
+MAX_TAILS = 32
+"""How many readers may be sent a partition's next batch unasked. All their copies arrive at the same time."""
 
 
 class MemoryBudget:
@@ -18,6 +21,7 @@ class MemoryBudget:
         self.limit_bytes = limit_bytes
         self.used_bytes: dict[Use, int] = dict.fromkeys(get_args(Use), 0)
         self._waiting: dict[Callable[[], None], None] = {}
+        self._tails: dict[Hashable, set[Hashable]] = {}
 
     def has_room(self, use: Use) -> bool:
         used = self.used_bytes
@@ -30,6 +34,22 @@ class MemoryBudget:
 
     def withdraw(self, fetch: Callable[[], None]) -> None:
         self._waiting.pop(fetch, None)
+
+    def begin_tail(self, partition: Hashable, reader: Hashable) -> bool:
+        """Count a reader toward its partition's MAX_TAILS, or return False if others have all the places."""
+        readers = self._tails.setdefault(partition, set())
+        if len(readers) < MAX_TAILS:
+            readers.add(reader)
+        return reader in readers
+
+    def end_tail(self, partition: Hashable, reader: Hashable) -> bool:
+        """Free the reader's place, and return whether it had one."""
+        if reader not in self._tails.get(partition, ()):
+            return False
+        self._tails[partition].remove(reader)
+        if not self._tails[partition]:
+            del self._tails[partition]
+        return True
 
     def add(self, use: Use, size_bytes: int) -> None:
         """Count more bytes, or fewer if `size_bytes` is negative."""

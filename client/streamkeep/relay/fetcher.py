@@ -56,8 +56,6 @@ class BudgetFetcher(Fetcher):
         self._buffered, self._reserved = Share(budget, "fetched"), Share(budget, "fetched")
         self._low: dict[PartitionReader, None] = {}
         """The partitions that may need credit, in the order of their turns."""
-        self._admitted: set[PartitionReader] = set()
-        """The partitions whose backlog was given room, and is therefore not dropped when it arrives."""
         self._awaited: PartitionReader | None = None
         self._awaited_until_s = 0.0
         self._room_records = self._room_bytes = self._take_bytes = 0
@@ -73,7 +71,6 @@ class BudgetFetcher(Fetcher):
 
     def assign(self, readers: list[PartitionReader], *, window_bytes: int = 0) -> None:  # noqa: ARG002
         super().assign(readers, window_bytes=0)
-        self._admitted.intersection_update(readers)
         self._count()
 
     def take(self) -> ConsumedBatch | None:
@@ -132,9 +129,13 @@ class BudgetFetcher(Fetcher):
     def on_data(self, reader: PartitionReader) -> None:
         super().on_data(reader)
         self._low[reader] = None
-        is_unplanned = reader.buffered_bytes > _TAIL_CREDIT_BYTES and reader not in self._admitted
-        if is_unplanned and not self._budget.has_room("fetched"):
+        budget, partition = self._budget, reader.topic_partition
+        was_tail = budget.end_tail(partition, reader)
+        has_spare_credit = reader.credit_bytes > 0 and reader.fetch_offset >= reader.end_offset
+        if was_tail and reader.buffered_bytes > _TAIL_CREDIT_BYTES and not budget.has_room("fetched"):
             self._drop(reader)
+        elif has_spare_credit and not budget.begin_tail(partition, reader):
+            self._restart(reader)  # Only a new subscription takes credit back.
         self._count()
         if reader.buffered_bytes and reader is self._awaited:
             self._awaited, self._has_progressed = None, True
@@ -146,13 +147,12 @@ class BudgetFetcher(Fetcher):
         if not self._is_waiting or self._turns or self._closed:
             return
         for reader in list(self._low):
-            is_caught_up = reader.fetch_offset >= reader.end_offset and not reader.buffered_bytes
-            if is_caught_up:
-                self._admitted.discard(reader)
             if reader.subscription == NOT_SUBSCRIBED or reader.credit_bytes > 0:
                 del self._low[reader]
-            elif is_caught_up:
-                self._grant(reader, _TAIL_CREDIT_BYTES)
+            elif reader.fetch_offset >= reader.end_offset and not reader.buffered_bytes:
+                del self._low[reader]
+                if self._budget.begin_tail(reader.topic_partition, reader):
+                    self._grant(reader, _TAIL_CREDIT_BYTES)
         if self._low and not self._reserved.size_bytes:
             self._budget.when_room(self._fetch_backlog)
 
@@ -161,7 +161,7 @@ class BudgetFetcher(Fetcher):
             is_behind = reader.fetch_offset < reader.end_offset and not reader.buffered_bytes
             if is_behind and reader.subscription != NOT_SUBSCRIBED and reader.credit_bytes <= 0:
                 self._awaited, self._awaited_until_s = reader, self._client.clock.monotonic() + _RESERVED_S
-                self._admitted.add(reader)
+                del self._low[reader]
                 self._reserved.resize(_RESERVED_BYTES)
                 self._grant(reader, _BACKLOG_CREDIT_BYTES)
                 self._review_later()
@@ -171,7 +171,6 @@ class BudgetFetcher(Fetcher):
         link = self._routes[reader].link
         assert link is not None, "a subscribed reader has a link"
         link.raise_credit(reader, credit_bytes)
-        del self._low[reader]
 
     def _count(self) -> None:
         self._buffered.resize(sum(reader.buffered_bytes for reader in self.readers.values()))
@@ -198,6 +197,10 @@ class BudgetFetcher(Fetcher):
         else:
             self._reserved.resize(0)
             self._ask()
+
+    def _remove(self, reader: PartitionReader) -> None:
+        self._budget.end_tail(reader.topic_partition, reader)
+        super()._remove(reader)
 
     def _drop(self, reader: PartitionReader) -> None:
         if reader.buffered_bytes:

@@ -7,7 +7,7 @@ from tests.integration.gateway.clients import gateway_of
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(registry=True) as running:
+    with Cluster(registry=True, kafka=True) as running:
         yield running
 
 

@@ -1,9 +1,11 @@
 """Cursors: in pages, server-sent events and gRPC's Read."""
 
 import asyncio
+import random
 from dataclasses import replace
 
 import jsonschema
+from aiokafka import AIOKafkaProducer
 
 from streamkeep import Producer
 from streamkeep.gateway.v1 import gateway_pb2 as pb
@@ -112,3 +114,15 @@ async def test_readers_get_committed_records_only(cluster, gateway, topic):
     for kind in ("group", "queue"):
         stream = await gateway.join(topic, **{kind: topic + kind})
         assert [each.value for each in await receive(stream, 1)] == [b"commit"]
+
+
+async def test_converted_and_large_batches_use_up_credit_as_the_broker_counts_it(cluster, gateway, topic):
+    values = [random.Random(n).randbytes(900_000 if n == 50 else 5_000) for n in range(200)]
+    live = gateway.rpc.Read(pb.ReadRequest(topic=topic))
+    await live.read()
+    async with AIOKafkaProducer(
+        bootstrap_servers=cluster.kafka_bootstrap, compression_type="gzip"
+    ) as producer:
+        await asyncio.gather(*[await producer.send(topic, each) for each in values])
+    for stream in (live, gateway.rpc.Read(pb.ReadRequest(topic=topic, start="earliest"))):
+        assert [each.value for each in await receive(stream, 200)] == values

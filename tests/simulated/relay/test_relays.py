@@ -38,7 +38,11 @@ def by_partition(seen):
 
 
 @pytest.mark.parametrize("is_backlog", [True, False])
-def test_stalled_readers_neither_exceed_the_budget_nor_hold_up_others_and_lose_nothing(is_backlog):
+def test_stalled_readers_neither_exceed_the_budget_nor_hold_up_others_and_lose_nothing(
+    is_backlog, monkeypatch
+):
+    monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", 10)
+
     async def story(world):
         budget, peaks, resumed = MemoryBudget(2 * MIB), [], asyncio.Event()
 
@@ -72,7 +76,8 @@ def test_stalled_readers_neither_exceed_the_budget_nor_hold_up_others_and_lose_n
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_readers_miss_and_repeat_nothing_while_brokers_fail(seed):
+def test_readers_miss_and_repeat_nothing_while_brokers_fail(seed, monkeypatch):
+    monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", seed)
     rng, budget = random.Random(seed), MemoryBudget(MIB // 8)
 
     async def follow(world, seen):

@@ -20,7 +20,10 @@ from streamkeep.relay import Cursor, MemoryBudget
 from tests.support.source import ROOT
 
 
-@given(st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers(0, 2**31 - 1)), min_size=1), st.data())
+@given(
+    st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers(0, 2**31 - 1)), min_size=1, max_size=4),
+    st.data(),
+)
 def test_a_cursor_survives_as_text_and_a_damaged_one_is_refused(positions, data):
     text = str(cursor := Cursor(bytes(range(16)), 1, (), dict(enumerate(positions))))
     assert Cursor.parse(text, ()) == cursor

@@ -18,18 +18,24 @@ def new_records(batch: shapes.Batch) -> NewRecords:
         try:
             value = _given("value", each.value, each.value_base64, each.value_json)
             key = _given("key", each.key, each.key_base64, each.key_json)
-            headers = [(it.name, _given("header value", it.value, it.value_base64)) for it in each.headers]
+            headers = each.headers and [
+                (it.name, _given("header value", it.value, it.value_base64)) for it in each.headers
+            ]
         except ValueError as error:
             raise ValueError(f"record {index} {error}") from None
         rows.append((value, key, headers, each.partition, each.timestamp_ms))
-    return NewRecords(*zip(*rows, strict=True))
+    values, keys, all_headers, partitions, times_ms = zip(*rows, strict=True)
+    has_times = times_ms.count(None) < len(rows)
+    return NewRecords(
+        values, keys, all_headers if any(all_headers) else (), partitions, times_ms if has_times else ()
+    )
 
 
 def _given(name: str, text: shapes.Text, data: bytes | UnsetType, json: shapes.Json = UNSET) -> bytes | None:
-    if (text is not UNSET) + (data is not UNSET) + (json is not UNSET) > 1:
-        raise ValueError(f"has its {name} in more than one form")
-    if text is not UNSET:
+    if text is not UNSET and data is UNSET and json is UNSET:
         return None if text is None else text.encode()
+    if text is not UNSET or (data is not UNSET and json is not UNSET):
+        raise ValueError(f"has its {name} in more than one form")
     if data is not UNSET:
         return data
     if json is UNSET and name != "key":

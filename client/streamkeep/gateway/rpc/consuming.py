@@ -15,7 +15,7 @@ from streamkeep.gateway.options import HEARTBEAT_S, MAX_TOPICS
 from streamkeep.gateway.rpc.messages import formats_of, optional, records_bytes
 from streamkeep.gateway.rpc.streams import DisconnectedError, Stream
 from streamkeep.gateway.v1 import gateway_pb2 as pb
-from streamkeep.relay import AckTimeoutError, GroupRelay, QueueRelay, Relay, Share
+from streamkeep.relay import AckTimeoutError, GroupRelay, QueueRelay, Relay
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.real.network_server import HALF_CLOSE_SETTLES_S
 from streamkeep_common.tasks import cancel_and_wait, start_task
@@ -45,11 +45,10 @@ class _Session:
         is_lost = False
         try:
             await first_of(self._relay.join(), self._gateway.fail_when_stopping())
-            await self._stream.write(b"")
             work = (
                 self._listen,
-                self._feed,
                 self._beat,
+                self._feed,
                 self._drain,
                 self._relay.watch,
                 self._caller.fail_when_revoked,
@@ -77,10 +76,7 @@ class _Session:
 
     async def _feed(self) -> None:
         while True:
-            data = await self._next_response()
-            with Share(self._gateway.budget, "responses", 2 * len(data)):  # The transport has a copy.
-                await self._stream.write(data)
-            del data
+            await self._gateway.deliver(await self._next_response(), self._stream.write)
 
     async def _next_response(self) -> bytes:
         handouts = await self._relay.take()
@@ -89,8 +85,8 @@ class _Session:
 
     async def _beat(self) -> None:
         while True:
-            await self._gateway.clock.sleep(HEARTBEAT_S)
             await self._stream.write(b"")
+            await self._gateway.clock.sleep(HEARTBEAT_S)
 
     async def _listen(self) -> None:
         """Apply the client's messages. Return once it has half-closed the stream and they are stored."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import repeat
-from typing import Any
+from operator import attrgetter
+from typing import Any, Literal
 
 from streamkeep.gateway.callers import Caller
 from streamkeep.gateway.formats import Formats, Shown
@@ -32,20 +33,29 @@ def new_records(request: pb.PublishRequest) -> NewRecords:
             f"a request must have from 1 to {MAX_GRPC_RECORDS} records, not {len(request.records)}"
         )
     given = request.records[:]
+    has_headers = any(map(attrgetter("headers"), given))
     return NewRecords(
         [each.value or optional(each, "value") for each in given],
         [each.key or optional(each, "key") for each in given],
-        [[(it.name, optional(it, "value")) for it in each.headers] for each in given],
-        [optional(each, "partition") for each in given],
-        [optional(each, "timestamp_ms") for each in given],
+        [[(it.name, optional(it, "value")) for it in each.headers] for each in given] if has_headers else (),
+        _rare_column(given, "partition"),
+        _rare_column(given, "timestamp_ms"),
     )
+
+
+def _rare_column(
+    records: Sequence[pb.NewRecord], name: Literal["partition", "timestamp_ms"]
+) -> Sequence[int | None]:
+    is_used = any(map(pb.NewRecord.HasField, records, repeat(name)))
+    return [optional(each, name) for each in records] if is_used else ()
 
 
 def positions_bytes(positions: Sequence[tuple[int, int]]) -> bytes:
     """Return a serialized PublishResponse."""
     response = pb.PublishResponse()
+    add = response.positions.add
     for partition, offset in positions:
-        response.positions.add(partition=partition, offset=offset)
+        add(partition=partition, offset=offset)
     return response.SerializeToString()
 
 
@@ -60,8 +70,9 @@ def records_bytes(shown: Shown, handout: Handout | None = None) -> bytes:
         batch.timestamps_ms,
         handout.ack_ids if handout else repeat(0),
     )
+    add = response.records.add
     records = [
-        response.records.add(
+        add(
             key=key,
             value=value,
             topic=topic,
