@@ -152,7 +152,8 @@ class _Creation:
             why = "; ".join(filter(None, [*reasons, self._last_error])) or "the cluster or the bucket is slow"
             raise BackupError(
                 f"no backup was made within {wait_s:g} s: {why}",
-                advice="See `streamctl tier status`, and `streamctl transaction list` for open transactions.",
+                advice="The uploads go on, so run this again when they have caught up. See `streamctl tier "
+                "status`, and `streamctl transaction list` for open transactions.",
             ) from None
         await backup.store()
         return backup
