@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from enum import Enum
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 from streamkeep_local.plan import KAFKA_ADVERTISED, KAFKA_LISTEN, OUTSIDE_ADVERTISED
@@ -49,6 +50,21 @@ class ProcessRecord:
     data_dir: str
     log: str
     arguments: Sequence[str]
+
+    @classmethod
+    def of_service(cls, role: str, address: str, data_dir: Path, words: Sequence[str]) -> ProcessRecord:
+        """Return the record of `streamctl ROLE WORDS...` before it is started."""
+        return cls(
+            role=role,
+            id=1,
+            pid=0,
+            start_ticks=0,
+            boot_id="",
+            address=address,
+            data_dir=str(data_dir),
+            log=str(data_dir / "logs" / f"{role}-1.log"),
+            arguments=["-m", "streamctl", role, *words],
+        )
 
     @property
     def name(self) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
-from streamkeep_local.plan import BROKER, COORDINATOR, REGISTRY
+from streamkeep_local.plan import BROKER, COORDINATOR, SERVICES
 
 STOP_GRACE_S = 5.0
 KILL_WAIT_S = 5.0
@@ -25,7 +25,7 @@ async def stop_processes(
     """
     records = [record for record in records if record.pid]
     killed: list[ProcessRecord] = []
-    for role in (REGISTRY, BROKER, COORDINATOR):
+    for role in (*SERVICES, BROKER, COORDINATOR):
         group = [record for record in records if record.role == role]
         for record in filter(processes.is_alive, group):
             announce(record)

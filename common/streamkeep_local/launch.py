@@ -74,7 +74,7 @@ async def _read_ready_line(ready_fd: int, log: Path, log_start: int) -> None:
     finally:
         transport.close()
     try:
-        is_ready = line.startswith(b"http://") or "ready" in json.loads(line)  # A registry prints its URL.
+        is_ready = line.startswith(b"http://") or "ready" in json.loads(line)  # A service prints its URL.
     except (ValueError, TypeError):
         is_ready = False
     if not is_ready:

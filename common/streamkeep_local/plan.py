@@ -12,7 +12,9 @@ COORDINATOR = "coordinator"
 BROKER = "broker"
 ROLES = (COORDINATOR, BROKER)
 REGISTRY = "registry"
-"""The role of the schema registry's process, which is a client of the servers."""
+GATEWAY = "gateway"
+SERVICES = (GATEWAY, REGISTRY)
+"""The roles of the processes that are clients of the servers, in the order in which they stop."""
 LOOPBACK = "127.0.0.1"
 COORDINATOR_PORT = 7101
 BROKER_PORT = 7201

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import http.cookiejar
+import os
 import re
 import socket
 import subprocess
@@ -102,6 +103,21 @@ def _use(said: str) -> None:
     assert used == set(published_ports())
 
 
+def _use_gateway() -> None:
+    import grpc
+
+    from streamkeep.gateway.v1.gateway_pb2 import ReadRequest
+    from streamkeep.gateway.v1.gateway_pb2_grpc import GatewayServiceStub
+
+    for port in (8082, 8083):
+        _publish(port, set())
+    urllib.request.urlopen("http://localhost:8082/v1/topics/events/records?key=web", b"tea", TIMEOUT_S)
+    with grpc.insecure_channel("127.0.0.1:8083", [("grpc.enable_http_proxy", 0)]) as channel:
+        request = ReadRequest(topic="events", start="earliest", key=b"web")
+        responses = GatewayServiceStub(channel).Read(request, timeout=TIMEOUT_S)
+        assert next(record.value for each in responses for record in each.records) == b"tea"
+
+
 def main(command: Sequence[str]) -> None:
     assert [name for _, name in socket.if_nameindex() if name.startswith(("eth", "en"))] == [], "use `check`"
     start = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-", *command]
@@ -114,6 +130,8 @@ def main(command: Sequence[str]) -> None:
             print(said)
             _connect(container.pid)
             _use(said)
+            if "STREAMKEEP_DEV_GATEWAY" in os.environ:
+                _use_gateway()
         finally:
             with suppress(psutil.Error):
                 for process in [*psutil.Process(container.pid).children(recursive=True), container]:

@@ -10,7 +10,7 @@ from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation
 from streamctl.ui.output import note
 from streamkeep_local.cluster_file import EXITED_STATES
 from streamkeep_local.failures import LocalClusterError
-from streamkeep_local.plan import COORDINATOR, REGISTRY
+from streamkeep_local.plan import COORDINATOR, REGISTRY, ROLES
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore, default_data_dir, known_data_dirs
 
@@ -54,7 +54,7 @@ def registry_at(bootstrap: str) -> dict[str, str]:
     asked = {_same_spelling(each) for each in bootstrap.split(",")}
     for store in map(ClusterStore, known_data_dirs()):
         try:
-            servers = [record for record in store.read() if record.role != REGISTRY]
+            servers = [record for record in store.read() if record.role in ROLES]
         except LocalClusterError as error:  # It may be another cluster's, so the command goes on.
             note(f"Warning: the schema registry of a development cluster cannot be found: {error}")
             continue

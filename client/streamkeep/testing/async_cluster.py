@@ -42,6 +42,16 @@ class AsyncCluster:
         return self._controls.registry_url
 
     @property
+    def gateway_url(self) -> str:
+        """The URL of the gateway's HTTP API; see `Cluster.gateway_url`."""
+        return self._controls.gateway.url
+
+    @property
+    def gateway_grpc(self) -> str:
+        """The host and port of the gateway's gRPC API; see `Cluster.gateway_grpc`."""
+        return self._controls.gateway.grpc
+
+    @property
     def tls(self) -> Tls | None:
         """The TLS options of the super user `admin`, or None unless the cluster is secured."""
         return self._controls.tls

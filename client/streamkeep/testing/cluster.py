@@ -16,7 +16,7 @@ from streamkeep.security import Tls
 from streamkeep.testing.async_cluster import WAIT_S, AsyncCluster
 from streamkeep.testing.background import THREAD_NAME, Background
 from streamkeep.testing.controls import Controls, Servers
-from streamkeep.testing.failures import require_registry, require_servers
+from streamkeep.testing.failures import require_gateway, require_registry, require_servers
 from streamkeep.topic_partition import TopicPartition
 
 
@@ -35,6 +35,9 @@ class Cluster:
                           They create topics on first use, as with Kafka's defaults.
     registry              Also serves a schema registry, on a free port of 127.0.0.1; see `registry_url`.
                           It needs the extra `registry-server`, and asks nobody to log in.
+    gateway               Also serves a gateway, on free ports of 127.0.0.1; see `gateway_url` and
+                          `gateway_grpc`. It needs the extra `gateway`. With `secure`, its callers log in
+                          with a password, without TLS.
     tier                  Enables tiered storage, with a temporary folder as the bucket. Topics with the
                           setting `tier=on` use it.
     coordinator_settings  Coordinator settings to override, as strings by name.
@@ -56,6 +59,7 @@ class Cluster:
         secure: bool = False,
         kafka: bool = False,
         registry: bool = False,
+        gateway: bool = False,
         tier: bool = False,
         coordinator_settings: Mapping[str, str] | None = None,
         broker_settings: Mapping[str, str] | None = None,
@@ -70,7 +74,9 @@ class Cluster:
         servers = make_servers(coordinators, brokers, coordinator_settings or {}, broker_settings or {})
         if registry:
             require_registry()
-        self._controls = Controls(servers, registry=registry, tier=tier)
+        if gateway:
+            require_gateway()
+        self._controls = Controls(servers, registry=registry, gateway=gateway, tier=tier)
         self._make_loop = make_loop
         self._was_started = False
 
@@ -164,6 +170,18 @@ class Cluster:
         was created without the `registry` option.
         """
         return self._controls.registry_url
+
+    @property
+    def gateway_url(self) -> str:
+        """The URL of the gateway's HTTP API, for this process or any other. Raises ClusterError if the
+        cluster was created without the `gateway` option.
+        """
+        return self._controls.gateway.url
+
+    @property
+    def gateway_grpc(self) -> str:
+        """Like `gateway_url`, the host and port of the gateway's gRPC API."""
+        return self._controls.gateway.grpc
 
     @property
     def tls(self) -> Tls | None:

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import SettingsArgument
@@ -25,6 +25,11 @@ from streamkeep_common.errors import StreamkeepError, TopicExistsError
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE
 
+if TYPE_CHECKING:
+    from streamkeep.gateway.server import Addresses
+
+_GATEWAY_STOP_TIMEOUT_MS = 500
+"""A test that leaves records unacknowledged must not wait long for its cluster to stop."""
 _POLL_S = 0.005
 
 
@@ -77,11 +82,15 @@ class Controls:
     and stops the `Servers`, and uses its own client for everything else.
     """
 
-    def __init__(self, servers: Servers, *, registry: bool = False, tier: bool = False) -> None:
+    def __init__(
+        self, servers: Servers, *, registry: bool = False, gateway: bool = False, tier: bool = False
+    ) -> None:
         self._servers = servers
         self._has_registry = registry
+        self._has_gateway = gateway
         self._has_tier = tier
         self._registry_url = ""
+        self._gateway: Addresses | None = None
         self._exits = AsyncExitStack()
         self._folders = ExitStack()
         self._client: Client | None = None
@@ -103,6 +112,12 @@ class Controls:
         if not self._registry_url:
             raise ClusterError("the cluster has no schema registry: start it with Cluster(registry=True)")
         return self._registry_url
+
+    @property
+    def gateway(self) -> Addresses:
+        if self._gateway is None:
+            raise ClusterError("the cluster has no gateway: start it with Cluster(gateway=True)")
+        return self._gateway
 
     @property
     def tls(self) -> Tls | None:
@@ -133,6 +148,22 @@ class Controls:
 
             registry = serving(self._client, RegistryOptions(port=0))
             self._registry_url = await self._exits.enter_async_context(registry)
+        if self._has_gateway:
+            await self._start_gateway()
+
+    async def _start_gateway(self) -> None:
+        from streamkeep.gateway.options import GatewayOptions
+        from streamkeep.gateway.server import serving
+
+        options = GatewayOptions(
+            port=0,
+            grpc_port=0,
+            login=self.tls is not None,
+            tls=self.tls,
+            schema_registry=self._registry_url or None,
+            stop_timeout_ms=_GATEWAY_STOP_TIMEOUT_MS,
+        )
+        self._gateway = await self._exits.enter_async_context(serving(self.bootstrap, options))
 
     async def stop(self) -> None:
         if self._starting is not None:  # a cancelled start may still be cleaning up

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from streamkeep import gateway
 from streamkeep.registry import is_installed
 from streamkeep_local.requirements import missing_server_extra
 
@@ -20,6 +21,12 @@ def require_registry() -> None:
     """Raise MissingExtraError unless the `registry-server` extra is installed."""
     if not is_installed():
         raise MissingExtraError("a test cluster with a schema registry needs the extra 'registry-server'")
+
+
+def require_gateway() -> None:
+    """Raise MissingExtraError unless the `gateway` extra is installed."""
+    if not gateway.is_installed():
+        raise MissingExtraError("a test cluster with a gateway needs the extra 'gateway'")
 
 
 def require_servers() -> None:

@@ -21,5 +21,6 @@ def test_one_container_serves_every_kind_of_client_through_published_ports(tmp_p
     environment = Streamctl(tmp_path).environment | image_environment()
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
     environment |= {"STREAMKEEP_COMMAND": "dev", "STREAMKEEP_DEV_DATA_DIR": str(tmp_path / "dev")}
+    environment["STREAMKEEP_DEV_GATEWAY"] = "true"
 
     container.check(["sh", str(DOCKERFILE.with_name("entrypoint.sh"))], environment)

@@ -10,7 +10,7 @@ import click
 
 from streamctl.invocation import Folder, Invocation, local_options, pass_invocation
 from streamctl.ui.command_groups import NounGroup
-from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, REGISTRY, ROLES, ClusterPlan
+from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, ROLES, SERVICES, ClusterPlan
 
 if TYPE_CHECKING:
     from streamkeep_local.store import ClusterStore
@@ -87,6 +87,19 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         help="Enable tiered storage, with the folder `bucket` in the data directory. It stays enabled.",
     ),
     _option("--no-registry", is_flag=True, help="Start no schema registry."),
+    _option("--gateway", is_flag=True, help="Also serve gRPC and HTTP clients. It needs the extra gateway."),
+    _option(
+        "--gateway-port",
+        type=_PORT,
+        help="Start the gateway with HTTP on this port, and gRPC on the next. 0 picks free ports.  [default: "
+        "the ports of the last start; initially 8082, or 0 with --port-base 0]",
+    ),
+    _option(
+        "--gateway-origin",
+        metavar="URL",
+        multiple=True,
+        help="Start the gateway, and let web pages of this origin use it. Repeatable.",
+    ),
     _option(
         "--listen",
         metavar="HOST",
@@ -122,7 +135,7 @@ def _start_options(function: F) -> F:
 def _process_arguments(function: F) -> F:
     function = local_options(_data_dir_of_known(function))
     function = click.argument("number", type=click.IntRange(1), metavar="ID")(function)
-    return click.argument("role", type=click.Choice((*ROLES, REGISTRY)), metavar="ROLE")(function)
+    return click.argument("role", type=click.Choice((*ROLES, *SERVICES)), metavar="ROLE")(function)
 
 
 @click.group(cls=NounGroup, invoke_without_command=True)
@@ -159,6 +172,7 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
     import random
 
     from streamctl.commands.dev import shell
+    from streamctl.commands.dev.gateway import chosen_gateway
     from streamctl.commands.dev.registry import RegistryChoice
     from streamctl.ui.interrupts import run
     from streamkeep_local.failures import LocalClusterError
@@ -170,6 +184,7 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
         raise LocalClusterError(problem)
     if options["console"]:
         shell.check_console(detach=detach)
+    gateway = chosen_gateway(options["gateway_port"], options["gateway_origin"], is_on=options["gateway"])
     topics = {}
     if options["topics"] is not None:
         from streamctl.commands.topic.topics_file import read_topics
@@ -182,8 +197,9 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
     registry = RegistryChoice(
         options["registry_port"], options["no_registry"], has_port_base=options["port_base"] is not None
     )
+    hosts = plan.brokers[0].hosts
     extras = shell.Extras(
-        plan.brokers[0].hosts, registry, topics, options["console"], options["dry_run"], options["tier"]
+        hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway
     )
     running = shell.run_detached if detach else shell.run_attached
     run(running(invocation, Supervisor(plan, store, random.SystemRandom()), store, extras))
@@ -242,7 +258,8 @@ def stop(invocation: Invocation, /, *, data_dir: Path | None) -> None:
 def start_process(invocation: Invocation, /, *, role: str, number: int, data_dir: Path | None) -> None:
     """Restart a process that died or was stopped.
 
-    ROLE is coordinator, broker or registry. It keeps the data, address and options of its last start.
+    ROLE is coordinator, broker, registry or gateway. It keeps the data, address and options of its last
+    start.
     """
     from streamctl.commands.dev import one_process
     from streamctl.contexts.dev_cluster import chosen_stores
@@ -257,7 +274,7 @@ def start_process(invocation: Invocation, /, *, role: str, number: int, data_dir
 def stop_process(invocation: Invocation, /, *, role: str, number: int, data_dir: Path | None) -> None:
     """Stop one process and leave the others running.
 
-    ROLE is coordinator, broker or registry. `dev start-process` starts it again.
+    ROLE is coordinator, broker, registry or gateway. `dev start-process` starts it again.
     """
     from streamctl.commands.dev import one_process
     from streamctl.contexts.dev_cluster import chosen_stores

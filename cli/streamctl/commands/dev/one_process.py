@@ -13,11 +13,11 @@ from streamctl.ui.output import emit, note
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.launch import START_TIMEOUT_S, launch, readiness
-from streamkeep_local.plan import BROKER, COORDINATOR, REGISTRY
+from streamkeep_local.plan import BROKER, COORDINATOR, ROLES, SERVICES
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore
 
-_NEEDED_ROLES = {COORDINATOR: (), BROKER: (COORDINATOR,), REGISTRY: (COORDINATOR, BROKER)}
+_NEEDED_ROLES = {COORDINATOR: (), BROKER: (COORDINATOR,), **dict.fromkeys(SERVICES, ROLES)}
 
 
 async def start_process(

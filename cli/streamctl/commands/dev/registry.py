@@ -73,21 +73,5 @@ def _record(supervisor: Supervisor, store: ClusterStore, hosts: Hosts, port: int
         **admin_options(store.data_dir),
     }
     flags = [word for name, value in options.items() for word in (f"--{name.replace('_', '-')}", value)]
-    return ProcessRecord(
-        role=REGISTRY,
-        id=1,
-        pid=0,
-        start_ticks=0,
-        boot_id="",
-        address=f"{local_host(hosts.listen)}:{port}",
-        data_dir=str(store.data_dir),
-        log=str(store.data_dir / "logs" / f"{REGISTRY}-1.log"),
-        arguments=[
-            "-m",
-            "streamctl",
-            REGISTRY,
-            "run",
-            *flags,
-            *([] if is_local else ["--insecure"]),
-        ],
-    )
+    words = ["run", *flags, *([] if is_local else ["--insecure"])]
+    return ProcessRecord.of_service(REGISTRY, f"{local_host(hosts.listen)}:{port}", store.data_dir, words)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ import click
 
 from streamctl.commands.console import local_console, require_console
 from streamctl.commands.dev.addresses import chosen_hosts, is_wildcard, overridden_variables
+from streamctl.commands.dev.gateway import GatewayChoice, gateway_fields, start_gateway
 from streamctl.commands.dev.hints import (
     as_flags,
     command_hint,
@@ -36,8 +38,10 @@ from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import (
     BROKER,
     COORDINATOR,
+    GATEWAY,
     MAX_OUTSIDE_BROKERS,
     REGISTRY,
+    SERVICES,
     ClusterPlan,
     Hosts,
     coordinator_count,
@@ -137,6 +141,7 @@ class Extras:
     console: bool = False
     only_shows_topic_changes: bool = False
     tier: bool = False
+    gateway: GatewayChoice | None = None
 
 
 async def run_detached(
@@ -215,7 +220,7 @@ async def _start(
     with store.locked():
         records = store.read()
         alive = [record for record in records if state_of(record) not in EXITED_STATES]
-        if [record.role for record in alive] == [REGISTRY]:  # It has outlived its cluster.
+        if all(record.role in SERVICES for record in alive):  # They have outlived their cluster.
             report_killed(await stop_processes(alive))
         reason = why_cannot_start(records, [state_of(record) for record in records], str(store.data_dir))
         if reason is not None:
@@ -227,6 +232,7 @@ async def _start(
             tier = await prepare_tier(supervisor.coordinators, store.data_dir, enable=extras.tier)
             topics = await _apply(supervisor, store, extras) if extras.topics else []
             registry = await start_registry(supervisor, store, extras.registry, extras.hosts)
+            gateway = await start_gateway(supervisor, store, extras.gateway, extras.hosts)
         except BaseException:
             await supervisor.stop()
             raise
@@ -234,7 +240,7 @@ async def _start(
     def announce() -> None:
         _announce(invocation, supervisor, store, extras.hosts, is_new=is_new)
         overridden = overridden_variables(supervisor.records, os.environ)
-        for text in filter(None, (registry, tier, *topics, *overridden)):
+        for text in filter(None, (registry, gateway, tier, *topics, *overridden)):
             note(text)
 
     return announce
@@ -349,7 +355,7 @@ def emit_processes(invocation: Invocation, found: Sequence[tuple[ProcessRecord, 
     """Print the processes as a table or as a list of objects. The KAFKA column is left out if empty.
 
     The list has only coordinators and brokers, since scripts count and index it. If a cluster has a schema
-    registry, the list's objects give its URL.
+    registry or a gateway, the list's objects give their addresses.
     """
     rows = [
         (r.role, r.id, r.pid or None, r.address, state.value, r.data_dir, r.kafka_address)
@@ -357,12 +363,16 @@ def emit_processes(invocation: Invocation, found: Sequence[tuple[ProcessRecord, 
     ]
     columns = COLUMNS if any(record.kafka_address for record, _ in found) else COLUMNS[:-1]
     table = Table(columns, [row[: len(columns)] for row in rows], optional=["DATA"])
-    urls = {Path(r.data_dir): f"http://{r.address}" for r, _ in found if r.role == REGISTRY}
+    addresses: defaultdict[Path, dict[str, str]] = defaultdict(dict)
+    for r, _ in found:
+        if r.role == REGISTRY:
+            addresses[Path(r.data_dir)]["schema_registry"] = f"http://{r.address}"
+        elif r.role == GATEWAY:
+            addresses[Path(r.data_dir)] |= gateway_fields(r)
     data = [
-        process_fields(r, state)
-        | ({"schema_registry": url} if (url := urls.get(Path(r.data_dir).parent)) else {})
+        process_fields(r, state) | addresses[Path(r.data_dir).parent]
         for r, state in found
-        if r.role != REGISTRY
+        if r.role not in SERVICES
     ]
     emit(invocation, data, table)
 
