@@ -27,7 +27,7 @@ SIZE: Schema = {"type": ["string", "integer"]}
 HOST: Schema = {"type": "string", "pattern": r"^(\*\.)?[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"}
 PRINCIPAL: Schema = {"type": "string", "pattern": "^User:[^;]+$"}
 QUANTITY: Schema = {"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?(m|k|[MGTP]|[KMGTP]i)?$"}
-ROLES = ("coordinator", "broker", "admin", "registry", "console", "connect", "mirror", "backup")
+ROLES = ("coordinator", "broker", "admin", "registry", "gateway", "console", "connect", "mirror", "backup")
 ROLE_FILES = ROOT / "cli" / "streamctl" / "data" / "roles"
 OPERATIONS = (
     "read write create delete alter describe alter-configs describe-configs cluster-action "
@@ -223,6 +223,9 @@ def schema(values: list[Value]) -> Schema:
         # `null` removes a value, and the templates can do without only these.
         if value.path[-1] != "resources" and value.path not in OPTIONAL:
             group.setdefault("required", []).append(value.path[-1])
+    root["required"].remove(
+        "gateway"
+    )  # `helm upgrade --reuse-values` keeps the values of a chart without it.
     return {"$schema": "http://json-schema.org/draft-07/schema#", **root, "definitions": DEFINITIONS}
 
 

@@ -155,11 +155,11 @@ certificates:
   # the admin, so by default the release gets a CA of its own.
   # @schema issuerRef
   issuerRef: {}
-  # For `existing`, the secrets' names by role: `coordinator`, `broker`, `admin`, `registry`, `console`, `connect`,
-  # `mirror` and `backup`. The default is NAME-ROLE-tls.
+  # For `existing`, the secrets' names by role: `coordinator`, `broker`, `admin`, `registry`, `gateway`, `console`,
+  # `connect`, `mirror` and `backup`. The default is NAME-ROLE-tls.
   # @schema secretsByRole
   secrets: {}
-  # Further host names or IPv4 addresses for the certificates of the coordinators, the brokers and the registry.
+  # Further host names or IPv4 addresses for the certificates of the coordinators, brokers, registry and gateway.
   # @schema hosts
   extraNames: []
   # Allow an upgrade that changes the source or issuer, replaces a lost CA, or turns security on or off. Clients that
@@ -169,8 +169,8 @@ certificates:
 networkPolicy:
   # Close all ports but those that are needed.
   enabled: true
-  # The peers that may use the cluster and the registry from inside Kubernetes. If empty, all peers may. The ports
-  # of `outside` stay open to all, pods included.
+  # The peers that may use the cluster, the registry and the gateway from inside Kubernetes. If empty, all peers may.
+  # The ports of `outside` stay open to all, pods included.
   # @schema peers
   clients: []
   # The peers that may scrape metrics. If empty, none may.
@@ -213,6 +213,24 @@ registry:
   # @schema resources
   resources:
     requests: {cpu: 100m, memory: 192Mi}
+    limits: {memory: 1Gi}
+  # As `pods`.
+  # @schema pod
+  pod: {}
+
+gateway:
+  # Run the gateway for gRPC and HTTP clients.
+  enabled: false
+  # The number of its processes.
+  # @schema {minimum: 0}
+  replicas: 2
+  # Further options of `streamctl gateway`, such as `--allow-origin=https://shop.example.com`.
+  # @schema names
+  args: []
+  # Requests and limits.
+  # @schema resources
+  resources:
+    requests: {cpu: 100m, memory: 384Mi}
     limits: {memory: 1Gi}
   # As `pods`.
   # @schema pod

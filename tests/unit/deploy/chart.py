@@ -48,6 +48,7 @@ SWITCHES = {
     },
     "openshift": {"openShift": True},
     "registry": {"registry": {"enabled": True}},
+    "gateway": {"gateway": {"enabled": True, "args": ["--allow-origin=https://shop.example.com"]}},
     "console": {
         "console": {"enabled": True, "url": "https://console.example.com", "ingress": {"enabled": True}}
     },

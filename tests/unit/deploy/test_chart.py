@@ -35,6 +35,7 @@ EVERYTHING = {
         "racks",
         "load-balancers",
         "registry",
+        "gateway",
         "console",
         "connect",
         "mirror",

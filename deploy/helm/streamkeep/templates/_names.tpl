@@ -117,15 +117,15 @@ and `names` also the other ways to write them. A certificate without names is on
 {{- define "streamkeep.certificates" -}}
 {{- $name := include "streamkeep.name" . -}}
 {{- $namespace := .Release.Namespace -}}
-{{- $services := dict "coordinator" (list $name) "broker" (list (print $name "-kafka")) "registry" (list (print $name "-registry")) -}}
+{{- $services := dict "coordinator" (list $name) "broker" (list (print $name "-kafka")) "registry" (list (print $name "-registry")) "gateway" (list (print $name "-gateway")) -}}
 {{- $hosts := dict "coordinator" (list "streamkeep") "broker" (list "streamkeep") -}}
 {{- range (include "streamkeep.servers" . | fromJson).servers -}}
 {{- $_ := set $services .role (append (get $services .role) .pod) -}}
 {{- if and .outside (not $.Values.outside.tlsSecret) }}{{ $_ := set $hosts .role (append (get $hosts .role) .host) }}{{ end -}}
 {{- end -}}
 {{- $roles := list "coordinator" "broker" "admin" -}}
-{{- range list "registry" "console" "connect" "mirror" "backup" -}}
-{{- if (get $.Values .).enabled }}{{ $roles = append $roles . }}{{ end -}}
+{{- range list "registry" "gateway" "console" "connect" "mirror" "backup" -}}
+{{- if (get $.Values . | default dict).enabled }}{{ $roles = append $roles . }}{{ end -}}
 {{- end -}}
 {{- $certificates := list -}}
 {{- range $role := .Values.security.enabled | ternary $roles list -}}

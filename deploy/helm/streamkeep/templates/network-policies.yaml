@@ -9,10 +9,11 @@
   "broker" (dict "clients" (list 7201 7202 9092) "monitoring" (list 7209)) }}
 {{- range $component, $ports := dict
   "registry" (dict "clients" (list 8081))
+  "gateway" (dict "clients" (list 8082 8083) "monitoring" (list 7509))
   "console" (dict "ingress" (list 7100))
   "connect" (dict "monitoring" (list 7309))
   "mirror" (dict "monitoring" (list 7409)) }}
-{{- if (get $.Values $component).enabled }}{{ $_ := set $open $component $ports }}{{ end }}
+{{- if (get $.Values $component | default dict).enabled }}{{ $_ := set $open $component $ports }}{{ end }}
 {{- end }}
 {{- range $server := (include "streamkeep.servers" . | fromJson).servers }}
 {{- $ports := list }}
