@@ -15,6 +15,7 @@ from tests.drills.procedures import PROCEDURES
 from tests.drills.programs import PATIENCE_S, DrillError, now_ms
 from tests.drills.shop import ACCESS, DEFAULT, TOPICS, Shop
 from tests.drills.sites import tls_files
+from tests.drills.viewer import Viewer
 from tests.drills.walks import FIRST
 
 CONFIGURATION = ("setting", "partitions", "acl")
@@ -36,6 +37,7 @@ class Drill:
         self.shop = Shop(home, self.rng, brokers or drawn, flags)
         self.ledger = self.shop.ledger
         self.operator = Operator(self.shop, manual, self.rng, self.log)
+        self._viewer = Viewer(self.shop, self.log)
 
     def run(self):
         try:
@@ -94,6 +96,7 @@ class Drill:
         self.shop.till.evolve(use=False)
         self.trade()
         self.operator.catch_up()
+        self._follow_cursors()
         self.leave_clients()
 
     def leave_clients(self):
@@ -154,6 +157,7 @@ class Drill:
         self.trade()
         operator.catch_up()
         self.require([*self._differences_in_records(), *self._differences_in_results()])
+        self._follow_cursors()
         shop.stop_registry()  # One that has run through the procedure answers from its memory.
         self._compare_schemas()
         self._apply_retention()
@@ -162,6 +166,10 @@ class Drill:
         operator.protect()
         self.require(oracle.records(self.ledger, shop.records(shop.standby), now_ms(), is_mirror=True))
         self.log("=== checked")
+
+    def _follow_cursors(self):
+        if self.operator.help("gateway", "proto"):
+            self.require(self._viewer.look())
 
     def _compare_schemas(self):
         self.shop.start_registry().wait_until_ready()

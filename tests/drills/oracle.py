@@ -21,6 +21,16 @@ class Record(NamedTuple):
     headers: list
 
 
+class Bookmark(NamedTuple):
+    """A cursor of the gateway, and the entries that were read up to it."""
+
+    topic: str
+    history: tuple
+    """The cluster's epoch and the topic's id."""
+    cursor: str
+    ids: tuple
+
+
 @dataclass
 class Results:
     """What the applications have produced. A row is (ID, CUSTOMER, DAY), and a dead letter is a `Record`.
@@ -78,6 +88,30 @@ def _complaint(entry, record, times, is_mirror):
     if entry.position not in (None, record.position):
         return "are at other offsets"
     return None
+
+
+def continuation(ledger, bookmark, history, ids):
+    """A cursor gives exactly the entries that it has not read, or is refused, and then `ids` is None.
+
+    Only a loss or another history excuses a refusal, and a truncation of what it has read requires one.
+    """
+    entries = ledger.of(bookmark.topic)
+    lost = [each for each in entries if each.fate is Fate.LOST]
+    if ids is None:
+        if history == bookmark.history and not lost:
+            yield f"{bookmark.topic}: a cursor is refused, although nothing was lost"
+        return
+    kept = {each.id for each in entries if each.fate is Fate.KEPT}
+    truncated = {each.id for each in lost if not each.may_return}
+    times = Counter([*bookmark.ids, *ids])
+    for complaint, wrong in {
+        "skips": kept - times.keys(),
+        "repeats": {each for each in ids if times[each] > 1},
+        "gives what should not exist:": set(ids) - kept - ({each.id for each in lost} - truncated),
+        "is accepted after the loss of its": truncated & set(bookmark.ids),
+    }.items():
+        if wrong:
+            yield f"{bookmark.topic}: a cursor {complaint} {_some(ledger, sorted(wrong))}"
 
 
 def transactions(ledger):

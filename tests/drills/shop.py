@@ -30,7 +30,7 @@ TOPICS = {
     },
     "receipts": TIERED | {"retention_ms": RECEIPT_RETENTION_MS, "segment_bytes": "4KiB"},
 }
-"""`visits` and `receipts` have no consumers."""
+"""`visits` and `receipts` have no groups."""
 DEFAULT = "max_batch_bytes=4MiB"
 """Only the first cluster has this default, and its topics must keep the value wherever they go."""
 ACCESS = (
@@ -42,6 +42,7 @@ ACCESS = (
     "User:shop --operation create,write --topic counts --topic statements",
     "User:shop --operation all --group tally",
     "User:shop --operation all --prefix --topic tally. --transactional-id tally-",
+    "User:viewer --operation read --topic orders --topic invoices --topic visits",
     "User:clerk --operation read --topic visits",
     "User:auditor --operation read --topic invoices --host 127.0.0.1",
     "User:auditor --operation read --topic customers --deny",

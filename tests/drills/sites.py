@@ -11,7 +11,7 @@ from tests.drills.programs import PATIENCE_S, wait_for
 from tests.support.ports import reserve_address, reserve_port
 
 SECURED = {
-    "authentication": "certificate",
+    "authentication": "certificate,scram",
     "broker-principals": "User:broker",
     "coordinator-principals": "User:coordinator",
     "authorizer": "acl",

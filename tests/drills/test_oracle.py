@@ -223,3 +223,27 @@ def test_a_rollback_may_lose_a_schema_but_never_gives_its_id_another_meaning():
     ledger.roll_back(mark, NOTHING)
     assert not list(oracle.facts(ledger, {}, [], ["schema"]))
     assert list(oracle.facts(ledger, {("schema", 5): "string"}, ["schema 5 has changed"], ["schema"]))
+
+
+def resume(ledger, read, ids, history="same"):
+    bookmark = oracle.Bookmark("orders", "same", "cursor", read)
+    return "; ".join(oracle.continuation(ledger, bookmark, history, ids))
+
+
+def test_a_cursor_continues_with_exactly_the_committed_records_that_it_has_not_read():
+    ledger = Ledger()
+    for fate in (Fate.KEPT, Fate.KEPT, Fate.KEPT, Fate.ABORTED):
+        write(ledger, "orders", fate=fate)
+    assert resume(ledger, [1], [2, 3]) == ""
+    assert "skips" in resume(ledger, [1], [3])
+    assert "repeats" in resume(ledger, [1], [1, 2, 3])
+    assert "should not exist" in resume(ledger, [1], [2, 3, 4])
+    assert "is refused" in resume(ledger, [1], None)
+    assert resume(ledger, [1], None, history="restored") == ""
+
+
+def test_a_cursor_that_has_read_truncated_records_must_be_refused():
+    write(ledger := Ledger(), "orders", fate=Fate.LOST)
+    write(ledger, "orders")
+    assert resume(ledger, [1], None) == ""
+    assert "is accepted" in resume(ledger, [1], [2])
