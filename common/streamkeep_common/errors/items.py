@@ -230,7 +230,8 @@ class CorruptBatchError(StreamkeepError):
     code = errors_pb2.CORRUPT_BATCH
     retriable = True
     advice = (
-        "The batch was corrupted in transit: send it again, and check the memory and network if this recurs."
+        "Send the batch again, in case it was corrupted in transit. If every batch fails, the client "
+        "computes the checksum incorrectly; if only some do, check the memory and network."
     )
 
 
