@@ -54,8 +54,9 @@ class Authenticator:
             raise RefusedError(lapse)
         return identity if identity.expires_ms <= expires_ms else replace(identity, expires_ms=expires_ms)
 
-    async def log_in(self, stream: LoginStream) -> LoginResponse:
-        return await self.passwords(stream.info).log_in(stream)
+    async def log_in(self, stream: LoginStream) -> tuple[LoginResponse, Identity]:
+        response, identity = await self.passwords(stream.info).log_in(stream)
+        return response, self.bounded_by_certificate(identity, stream.info)
 
     def passwords(self, info: CallInfo) -> Passwords:
         """Return the listener's password authenticator.

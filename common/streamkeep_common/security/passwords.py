@@ -54,8 +54,8 @@ class Passwords:
         self._clock = clock
         self._key = secrets.token_bytes(32)
 
-    async def log_in(self, stream: LoginStream) -> LoginResponse:
-        """Run the server side of a SCRAM login, and return the final response for the caller to send.
+    async def log_in(self, stream: LoginStream) -> tuple[LoginResponse, Identity]:
+        """Run the server side of a SCRAM login. Return the final response, still unsent, and the identity.
 
         Raises RefusedError or RpcError.
         """
@@ -70,8 +70,10 @@ class Passwords:
                 signature = None
         if signature is None:
             await self._refuse(scram.MECHANISM, exchange.user, tried)
-        session = self._session(exchange.user, exchange.verifier, self._clock.now_ms() + SESSION_MS)
-        return LoginResponse(scram=signature, session=session)
+        expires_ms = self._clock.now_ms() + SESSION_MS
+        session = self._session(exchange.user, exchange.verifier, expires_ms)
+        identity = self._identity(exchange.mechanism, exchange.user, exchange.verifier, expires_ms)
+        return LoginResponse(scram=signature, session=session), identity
 
     def begin(self, mechanism: str, client_first: str) -> ServerExchange:
         """Start a SCRAM exchange. Raises RefusedError or RpcError."""

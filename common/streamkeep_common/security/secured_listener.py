@@ -132,9 +132,7 @@ class SecuredListener:
 
     async def _log_in(self, stream: LoginStream) -> None:
         with self._refusing(LOGIN.path, stream.info, "scram"):
-            response = await self._authenticator.log_in(stream)
-            identity = self._authenticator.passwords(stream.info).identify(response.session)
-            identity = self._authenticator.bounded_by_certificate(identity, stream.info)
+            response, identity = await self._authenticator.log_in(stream)
         _lift_limits(stream.info)
         self._audit_login(server_calls.authenticated(stream.info, identity, self._settings), LOGIN.path)
         await stream.send(response)
