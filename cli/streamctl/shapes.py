@@ -705,6 +705,7 @@ LINES = {
 UNPROMISED = {
     "demo": "The demo's measurements.",
     "console": "The console's link.",
+    "gateway": "The gateway's URL and gRPC address.",
     "registry run": "The registry's URL.",
     "broker inventory": "Each log directory with its cluster, its broker and its logs.",
     "coordinator rebuild": "The cluster's id and new epoch, and the brokers and topics that were found.",
