@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 Advance = Callable[[int], None]
 
-BYTES = "bytes"
+BYTES, FILE_BYTES = "bytes", "file bytes"
+"""A bar shows the first in MiB, like a cluster's other sizes, and the second in MB."""
 FIRST_LINE_S, LINE_EVERY_S = 10.0, 30.0
 
 _CLEAR_LINE = "\x1b[K"
@@ -56,19 +57,24 @@ class _Lines:
             self._since, self._due_s = (now_s, done), now_s + LINE_EVERY_S
 
     def _text(self, done: int, total: int, rate: float) -> str:
-        text = f"{self._label}: {self._amount(done)}"
+        text = f"{self._label}: {_amount(done, self._unit)}"
         if total:
-            text += f" of {self._amount(total)} ({min(done * 100 // total, 100)} %)"
+            text += f" of {_amount(total, self._unit)}"
+        if self._unit not in {BYTES, FILE_BYTES}:
+            text += f" {self._unit}"
+        if total:
+            text += f" ({min(done * 100 // total, 100)} %)"
         if rate > 0:
-            text += f", {self._amount(rate)}/s"
+            text += f", {_amount(rate, self._unit)}/s"
             if total > done:
                 text += f", {seconds_text((total - done) / rate)} left"
         return text
 
-    def _amount(self, number: float) -> str:
-        if self._unit == BYTES:
-            return size_text(number)
-        return f"{number:{'.2g' if number < 10 else ',.0f'}} {self._unit}"
+
+def _amount(number: float, unit: str) -> str:
+    if unit in {BYTES, FILE_BYTES}:
+        return size_text(number)
+    return format(number, ".2g" if number < 10 else ",.0f")
 
 
 @contextmanager
@@ -77,14 +83,15 @@ def _bar(label: str, unit: str) -> Iterator[OnProgress]:
     from rich.console import Console
 
     amounts = (
-        (rich.DownloadColumn(), rich.TransferSpeedColumn())
-        if unit == BYTES
-        else (rich.MofNCompleteColumn(), rich.TextColumn(f"{unit} {{task.fields[rate]}}"))
+        (rich.DownloadColumn(binary_units=unit == BYTES),)
+        if unit in {BYTES, FILE_BYTES}
+        else (rich.MofNCompleteColumn(), rich.TextColumn(unit))
     )
     bar = rich.Progress(
         rich.TextColumn("{task.description}", markup=False),
         rich.BarColumn(bar_width=None),
         *amounts,
+        rich.TransferSpeedColumn() if unit == FILE_BYTES else rich.TextColumn("{task.fields[rate]}"),
         rich.TimeRemainingColumn(compact=True),
         console=Console(stderr=True),
         transient=True,
@@ -96,7 +103,7 @@ def _bar(label: str, unit: str) -> Iterator[OnProgress]:
             bar.add_task(label, completed=done, total=total or None, rate="")
             bar.start()
         (task,) = bar.tasks
-        rate = f"{task.speed:,.1f}/s" if unit != BYTES and task.speed else ""
+        rate = f"{_amount(task.speed, unit)}/s" if task.speed else ""
         bar.update(task.id, completed=done, total=total or None, rate=rate)
 
     try:
@@ -107,7 +114,7 @@ def _bar(label: str, unit: str) -> Iterator[OnProgress]:
 
 
 @contextmanager
-def progress_bar(label: str, total: int | None, unit: str = "partitions") -> Iterator[Advance]:
+def progress_bar(label: str, total: int | None, unit: str) -> Iterator[Advance]:
     """Like `show_progress`, for a caller that knows only each step's size. Without a total, show nothing."""
     if not total:
         yield lambda _amount: None
@@ -126,7 +133,7 @@ def progress_bar(label: str, total: int | None, unit: str = "partitions") -> Ite
 
 def bytes_bar(total_bytes: int | None) -> AbstractContextManager[Advance]:
     """Return the `progress_bar` for reading an input of this size."""
-    return progress_bar("read", total_bytes, BYTES)
+    return progress_bar("read", total_bytes, FILE_BYTES)
 
 
 @contextmanager

@@ -201,7 +201,10 @@ class Comparison:
         if broker_id in self._silent:
             return self._silent[broker_id]
         if not is_in_sync:
-            return ReplicaNotAvailableError(f"the replica on broker {broker_id} is not in sync yet")
+            return ReplicaNotAvailableError(
+                f"the replica on broker {broker_id} is not in sync yet",
+                advice="Verify again once it has caught up.",
+            )
         try:
             replica = await self._hashes.of(self._addresses[broker_id], asked)
             if replica.compacted_end:

@@ -72,18 +72,19 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
 
 @contextmanager
 def progress_line(metrics: Callable[[], Metrics]) -> Iterator[None]:
-    """Show the application's metrics on one line of stderr while the block runs, if stderr is a terminal."""
-    if not is_colourful(sys.stderr):
-        yield
-        return
+    """Show the application's metrics on one line of stderr while the block runs.
+
+    If stderr is not a terminal, it gets the line only now and then, and only while state is being restored.
+    """
     done = threading.Event()
 
     def draw() -> None:
         before = metrics()
-        with status_line() as show:
+        with status_line(is_logged=True) as show:
             while not done.wait(2 * REPORT_S):
                 now = metrics()
-                show(progress_text(now, (now.read - before.read) / (2 * REPORT_S)))
+                if now.restoring or is_colourful(sys.stderr):
+                    show(progress_text(now, (now.read - before.read) / (2 * REPORT_S)))
                 before = now
 
     thread = threading.Thread(target=draw, daemon=True)

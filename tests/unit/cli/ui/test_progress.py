@@ -39,8 +39,8 @@ def test_nothing_is_drawn_into_a_pipe_nor_of_an_unknown_size(
     ("unit", "step", "total", "first"),
     [
         ("bytes", 2**20, 100 * 2**20, "copying: 10.0 MiB of 100.0 MiB (10 %), 1.0 MiB/s, 90 s left"),
-        ("records", 500, 0, "copying: 5,000 records, 500 records/s"),
-        ("records", 0, 7, "copying: 0 records of 7 records (0 %)"),
+        ("records", 500, 0, "copying: 5,000 records, 500/s"),
+        ("records", 0, 7, "copying: 0 of 7 records (0 %)"),
     ],
 )
 def test_a_pipe_gets_an_occasional_line(monkeypatch, capsys, *, unit, step, total, first):
