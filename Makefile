@@ -110,7 +110,7 @@ kubernetes: setup ## Test the manifests and the chart on Kubernetes (TRIALS, STR
 	@$(BIN)/python -m tests.kubernetes
 
 clean: ## Remove .venv/ and all caches
-	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/acceptance/gateway/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 include scripts/release.mk tests/bench/benchmarks.mk tests/trials.mk

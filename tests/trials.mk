@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills endurance size
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -158,6 +158,10 @@ security: setup ## The network contract over TLS, rolling restarts and certifica
 
 allocations: setup ## Memory that decompression bombs make a broker allocate
 	$(BIN)/pytest -q tests/acceptance/allocation_trial.py
+
+gateway: setup ## Node, Go, Java and Chromium behind nginx, while gateways and brokers die; needs micromamba (RECORDS)
+	tests/acceptance/gateway/install.sh trial
+	$(BIN)/python -m tests.acceptance.gateway $(if $(RECORDS),--records $(RECORDS))
 
 interop: setup ## Clients in Go, Node and grpcurl, generated from the protos (WRITERS)
 	@$(BIN)/python -m tests.interop $(WRITERS)
