@@ -1,4 +1,4 @@
-"""A rolling upgrade from the last release changes no topic's settings in effect."""
+"""A rolling upgrade from 0.2.0, which has no cluster-wide defaults, changes no topic's settings in effect."""
 
 import pytest
 
@@ -23,7 +23,7 @@ async def restart(server, admin):
 
 
 async def test_topics_from_before_and_after_the_coordinators_defaults_keep_their_values(tmp_path):
-    cluster, released = Cluster(tmp_path, brokers=2), unpack_release(tmp_path)
+    cluster, released = Cluster(tmp_path, brokers=2), unpack_release(tmp_path, "7c3a2ed2")
     for server in cluster.servers:
         server.variables = released
     (tmp_path / "bucket").mkdir()

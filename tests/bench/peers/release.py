@@ -8,9 +8,9 @@ from tests.support.release import RELEASE, unpack
 PACKAGES = ("protos", "common", "client", "coordinator", "broker")
 
 
-def unpack_release(work):
-    """Take RELEASE from this repository's history, and return the variables that make Python import it."""
-    source = unpack(RELEASE, work / f"source-{RELEASE}", *PACKAGES)
+def unpack_release(work, commit=RELEASE):
+    """Take a commit from this repository's history, and return the variables that make Python import it."""
+    source = unpack(commit, work / f"source-{commit}", *PACKAGES)
     return {"PYTHONPATH": os.pathsep.join(str(source / each) for each in PACKAGES)}
 
 
