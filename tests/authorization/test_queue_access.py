@@ -71,6 +71,8 @@ async def test_no_change_to_a_queue_is_allowed_without_a_right_on_its_topic(worl
                 await world.call(user, methods.ALTER_QUEUE, queue="q", **change)
             assert ("secret" in refusal.value.detail) == (user in ("writer", "denied"))
     assert not (await world.admin.describe_queue("q")).is_paused
+    with pytest.raises(AuthorizationFailedError, match="the topic of queue 'q'"):
+        await Admin(world.client_of("stranger")).create_queue("q", "orders")
 
 
 @simulated()

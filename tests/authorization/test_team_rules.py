@@ -106,6 +106,10 @@ async def test_no_rule_is_hidden_from_an_older_client_and_checks_count_groups(wo
     assert (await world.admin.check_access("User:b", "read", "topic", "t", groups=["Group:a"])).acl == RULES[
         0
     ]
+    await world.allow("b", "read topic t")
+    asked = {"principal": "User:b", "operation": "read", "resource_type": "topic", "name": "t"}
+    alone = await world.call("admin", methods.CHECK_ACCESS, COORDINATOR, **asked)
+    assert alone.allowed and f"`{RULES[0]}` was not checked" in alone.warnings[0]
 
 
 @simulated()
@@ -126,13 +130,14 @@ async def test_denied_configs_are_neither_shown_nor_changed(world):
     await world.allow("ann", "all topic *")
     admin = Admin(world.client_of("ann"))
     for forbidden in (
-        admin.describe_topic("orders"),
+        admin.describe_topics(),
+        admin.describe_topics(["secret", "orders"]),
         admin.describe_topic_settings("orders"),
         admin.alter_topic_settings("orders", set={"retention_ms": "1d"}),
     ):
         with pytest.raises(AuthorizationFailedError):
             await forbidden
-    assert [each.name for each in await admin.describe_topics() if each.settings] == ["secret"]
+    assert (await admin.describe_topic("secret")).settings
     metadata = await world.call("ann", methods.GET_METADATA, COORDINATOR, names=["orders"])
     assert metadata.topics[0].partitions and not metadata.topics[0].settings
     await admin.add_partitions("orders", 2)

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from streamkeep_common import methods
 from streamkeep_common.authorization.authorizer import Authorizer
-from streamkeep_common.authorization.terms import ANY_PRINCIPAL, SUBJECT
+from streamkeep_common.authorization.terms import ANY_PRINCIPAL, GROUP_PREFIX, SUBJECT
 from streamkeep_common.authorization.validation import check_attempt
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.image import Acl, ClusterImage
@@ -122,12 +122,18 @@ class AccessService:
         attempt = request.principal, request.host, request.operation, request.resource_type, request.name
         with validating():
             check_attempt(*attempt, groups=request.groups)
-        decision = Authorizer(image.access.acls, self._super_users).decide(
-            *attempt, frozenset(request.groups)
-        )
+        authorizer = Authorizer(image.access.acls, self._super_users)
+        decision = authorizer.decide(*attempt, frozenset(request.groups))
         named = {request.principal, *request.groups}
         rules = [acl for owner in {*named, ANY_PRINCIPAL} for acl in image.access.acls.get(owner, ())]
         misses = sorted(filter(None, (_near_miss(acl, request) for acl in rules)))
+        if not request.groups:
+            groups = (each for each in sorted(image.access.acls) if each.startswith(GROUP_PREFIX))
+            misses += (
+                f"the rule `{other.acl}` was not checked, because no groups were given"
+                for other in (authorizer.decide(*attempt, frozenset([each])) for each in groups)
+                if other.allowed != decision.allowed
+            )
         return CheckAccessResponse(
             allowed=decision.allowed,
             reason=decision.reason,

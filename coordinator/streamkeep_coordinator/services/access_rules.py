@@ -17,6 +17,7 @@ from streamkeep_common.access.rules import (
     each_item,
     keep_visible,
     on_cluster,
+    require,
     select,
     whole_call,
 )
@@ -85,15 +86,18 @@ async def _list_topics(caller: Caller, request: ListTopicsRequest, proceed: Proc
 async def _describe_topics(
     caller: Caller, request: DescribeTopicsRequest, proceed: Proceed
 ) -> DescribeTopicsResponse:
-    """A description includes the settings. Without them, a link or a backup would assume the defaults."""
+    """Fail the whole call if the settings of a visible topic are denied.
+
+    Clients take a topic without settings to have the defaults, and one with an error to be deleted.
+    """
     response: DescribeTopicsResponse = await proceed(request)
-    needed = DESCRIBE, DESCRIBE_CONFIGS
     if request.names:
-        _hide_named(caller, response.topics, *needed)
+        _hide_named(caller, response.topics, DESCRIBE)
     else:
-        await keep_visible(
-            response.topics, lambda topic: all(caller.may(each, TOPIC, topic.name) for each in needed)
-        )
+        await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
+    described = (topic.name for topic in response.topics if not topic.error.code)
+    if denied := await select(described, lambda name: not caller.may(DESCRIBE_CONFIGS, TOPIC, name)):
+        require(caller.check(DESCRIBE_CONFIGS, TOPIC, denied[0]))
     return response
 
 
@@ -128,9 +132,9 @@ async def _describe_cluster(
     return response
 
 
-def _hide_named(caller: Caller, topics: Iterable[Any], *needed: str) -> None:
+def _hide_named(caller: Caller, topics: Iterable[Any], operation: str) -> None:
     for topic in topics:
-        if refusal := next(filter(None, (caller.check_topic(each, topic.name) for each in needed)), None):
+        if refusal := caller.check_topic(operation, topic.name):
             topic.CopyFrom(type(topic)(name=topic.name, error=to_proto(refusal)))
 
 

@@ -29,12 +29,12 @@ def _check_alter(host: GroupHost, caller: Caller, request: AlterQueueRequest) ->
         return refusal
     if request.WhichOneof("change") in ("create", "restore"):
         definition = (request.create if request.HasField("create") else request.restore).queue.definition
-        return _check_right(caller, TOPIC, definition.topic) or _check_right(
-            caller, TOPIC, definition.dead_letters
-        )
+        for name in (definition.topic, definition.dead_letters):
+            if refusal := _check_right(caller, TOPIC, name):
+                return refusal
     try:
         topic = host.find(request.queue).queues.find(request.queue).definition.topic
-    except StreamkeepError:  # The handler hits the same error before any other task runs, and reports it.
+    except StreamkeepError:  # There is no such queue here, nor can there be before the handler runs.
         return None
     refusal = _check_right(caller, TOPIC, topic)
     if refusal is None or caller.sees_topic(topic):
