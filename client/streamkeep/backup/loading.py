@@ -11,11 +11,11 @@ from streamkeep.backup.archive import Backup, Meter
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, UnreadableObjectError
 from streamkeep.client import Client
+from streamkeep.mirror.catalog import long_work_deadline
 from streamkeep.mirror.logs.appending import Appender, MirrorAppends
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.progress import ProgressDeadline
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
@@ -55,7 +55,7 @@ class Loading:
         self, partition: TopicPartition, topic: TopicInfo, point: PartitionPoint, piece: Piece
     ) -> None:
         """Append what the log lacks of one object. Retries download nothing, and last while they advance."""
-        deadline = ProgressDeadline(self._client.request_timeout_s, self._client.clock)
+        deadline = long_work_deadline(self._client)
         downloaded: list[list[Chunk] | None] = []
 
         async def attempt() -> None:

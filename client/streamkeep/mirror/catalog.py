@@ -21,6 +21,9 @@ from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, TopicInfo, T
 
 T = TypeVar("T")
 
+STALL_S = 60.0
+"""How long work that may take hours waits for a partition, so that a broker's restart does not end it."""
+
 MAX_AGE_S = 3.0
 """The longest time for which topic descriptions are cached. They are fetched again even if the metadata seems
 unchanged, because they may have come from a lagging coordinator.
@@ -110,6 +113,10 @@ async def groups_with_members(client: Client, groups: Collection[str]) -> list[s
     return [
         name for name, each in described.items() if not isinstance(each, StreamkeepError) and each.members
     ]
+
+
+def long_work_deadline(client: Client) -> ProgressDeadline:
+    return ProgressDeadline(max(STALL_S, client.request_timeout_s), client.clock)
 
 
 async def with_retries(

@@ -67,3 +67,21 @@ def test_a_comparison_goes_on_after_broken_connections_and_when_retention_overta
         assert shown == sorted(shown) and shown[-1] == (RECORDS, RECORDS) and len(shown) > 5
 
     play(story)
+
+
+def test_a_comparison_outlasts_a_restart_that_takes_longer_than_the_request_timeout():
+    async def story(regions):
+        east, west = regions.east, regions.west
+        await with_history(east)
+        await regions.stop_link(await regions.run_link(regions.config("history")))
+        await read_a_record_a_second(east)
+        mirrors, state = [await west.admin.describe_topic("history")], await stored_state(west.client, "dr")
+        east.client.request_timeout_s = 2
+        comparing = asyncio.create_task(record_differences(east.client, west.client, mirrors, state))
+        await regions.sleep(3)
+        east.cluster.brokers[1].cut_power()
+        await regions.sleep(25)
+        await east.cluster.start_broker(1)
+        assert await comparing == {("history", 0): None}
+
+    play(story)

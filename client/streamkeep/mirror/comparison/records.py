@@ -9,7 +9,7 @@ from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.catalog import for_each, offsets_of
+from streamkeep.mirror.catalog import for_each, long_work_deadline, offsets_of
 from streamkeep.mirror.comparison.matching import Matcher
 from streamkeep.mirror.comparison.values import ValueComparison
 from streamkeep.mirror.logs.diverged import LogReader
@@ -22,7 +22,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError
 from streamkeep_common.findings import Finding
 from streamkeep_common.limits import MAX_RECORDS_BYTES, MIB
-from streamkeep_common.progress import OnProgress, ProgressDeadline, ignore_progress
+from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records import FrameHeader, codec_of, decompress
 from streamkeep_common.tasks import run_together
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -104,7 +104,7 @@ async def has_same_records(
     failure, and at the new log start if retention overtakes it.
     """
     client, position = source.client, 0
-    deadline = ProgressDeadline(client.request_timeout_s, client.clock)
+    deadline = long_work_deadline(client)
 
     def reached(offset: int) -> None:
         nonlocal position

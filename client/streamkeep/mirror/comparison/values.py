@@ -15,12 +15,10 @@ from operator import itemgetter
 
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
-from streamkeep.mirror.catalog import offsets_of
+from streamkeep.mirror.catalog import STALL_S, offsets_of
 from streamkeep.mirror.logs.unmatched import Unmatched, UnmatchedKeys
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import TimedOutError
-
-STALL_S = 60.0
 
 _Rows = list[tuple[int, bytes | None, bytes | None]]
 """The offset, key and value of some records."""
