@@ -1293,6 +1293,13 @@ class ClusterAdmin:
             ]
             for deleted in verified.keys() - there.keys():
                 del verified[deleted]
+            if round_ > 1:  # One recheck is usual while leaders change.
+                _logger.warning(
+                    "replicas do not match yet in %d of the partitions; reading again (round %d of %d)",
+                    len(pending),
+                    round_ + 1,
+                    ROUNDS,
+                )
             for topic_partition, result in (await self._verify(pending, hashes)).items():
                 earlier = verified.get(topic_partition)
                 verified[topic_partition] = result if earlier is None else result.seen_after(earlier)
