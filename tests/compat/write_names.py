@@ -205,6 +205,8 @@ def protos() -> FileDescriptorSet:
         if module.name.endswith("_pb2"):
             file = importlib.import_module(f"streamkeep_proto.v1.{module.name}").DESCRIPTOR
             found.file.add().ParseFromString(file.serialized_pb)
+    gateway = importlib.import_module("streamkeep.gateway.v1.gateway_pb2")
+    found.file.add().ParseFromString(gateway.DESCRIPTOR.serialized_pb)
     return found
 
 
