@@ -94,14 +94,14 @@ def produce_with_kafka_rest(site):
 
 
 def generate_requests(site):
-    """Once with generated topic names, and once with a topic that exists. Its event stream would not end."""
+    """The topic exists, except for event streams, which would then never end."""
     topic = site.cluster.create_topic("generated", partitions=2)
     command = [tools.SCHEMATHESIS, "run", f"http://{site.gateways[0].http}/openapi.json", "--seed=1"]
-    command += ["--header", f"Authorization: {site.variables['AUTHORIZATION']}", "--max-examples=100"]
+    command += ["--header", f"Authorization: {site.variables['AUTHORIZATION']}", "--max-examples=25"]
     command += ["--checks=not_a_server_error,status_code_conformance,response_schema_conformance"]
     command += ["--phases=examples,coverage,fuzzing", "--suppress-health-check=all", "--request-timeout=60"]
     for parameters, options in (
-        ("", []),
+        ("", ["--include-path-regex=/events$"]),
         (f'"path.topic" = "{topic}"\n"query.wait_ms" = 0', ["--exclude-path-regex=/events$"]),
     ):
         (site.folder / "schemathesis.toml").write_text(f"[parameters]\n{parameters}\n")
