@@ -8,7 +8,7 @@ from functools import cached_property
 from streamkeep import Client, Producer
 from streamkeep.gateway.errors import CallError
 from streamkeep.gateway.formats import Formats, converter_for
-from streamkeep.gateway.options import HEARTBEAT_S, TIMEOUT_S, GatewayOptions
+from streamkeep.gateway.options import TIMEOUT_S, GatewayOptions
 from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep.web.visitors import Visitor
 
@@ -19,20 +19,13 @@ class Caller:
     def __init__(self, client: Client, options: GatewayOptions, visitor: Visitor | None = None) -> None:
         self.client, self.visitor, self._options = client, visitor, options
         self.producer = Producer(client, delivery_timeout_ms=TIMEOUT_S * 1_000)
-        self.publishing_bytes = 0
-        self._refreshed_s = client.clock.monotonic()
+        self.publishing_bytes = self.unread_bytes = 0
 
     def formats(self, *, key: bool, value: bool, key_message: str = "", value_message: str = "") -> Formats:
         """`key` and `value` say what to convert with the registry's schemas."""
         return Formats(
             self._converter if key else None, self._converter if value else None, key_message, value_message
         )
-
-    def look_for_partitions(self) -> None:
-        """Refresh the metadata once per heartbeat, however many of the caller's streams ask."""
-        if (now_s := self.client.clock.monotonic()) - self._refreshed_s >= HEARTBEAT_S:
-            self._refreshed_s = now_s
-            self.client.metadata.refresh_soon()
 
     async def fail_when_revoked(self) -> None:
         await (self.visitor.ended if self.visitor else asyncio.Event()).wait()

@@ -23,11 +23,11 @@ from streamkeep_common.topics import check_topic_name
 T = TypeVar("T")
 
 STOPPING = "the gateway is stopping; connect again"
+_REFRESH_S = 5.0
 _LEAVING_S = 7.0
 """How long members may take to commit and leave, after the stop timeout."""
 _RECORD_BYTES = 100
 _LARGE_RESPONSE_BYTES = 128 * 1024
-_SLOW_CLIENTS = "slow clients hold all of the gateway's --memory-bytes; try again later"
 
 
 class Gateway:
@@ -91,23 +91,36 @@ class Gateway:
             raise CallError(503, STOPPING)
         if self._streams >= self.options.max_streams:
             raise CallError(429, f"the gateway has {self._streams} open streams, which is its --max-streams")
-        if self.budget.used_bytes["responses"] + self.budget.used_bytes["jobs"] >= self.budget.limit_bytes:
-            raise CallError(429, _SLOW_CLIENTS)
         self._streams += 1
         try:
             yield
         finally:
             self._streams -= 1
 
-    async def deliver(self, data: bytes, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Write a stream's response. It cannot be taken back, so large ones must not pile up without end."""
-        if (
-            len(data) > _LARGE_RESPONSE_BYTES
-            and self.budget.used_bytes["responses"] >= 2 * self.budget.limit_bytes
-        ):
-            raise CallError(429, _SLOW_CLIENTS)
-        with Share(self.budget, "responses", 2 * len(data)):  # The transport has a copy.
-            await write(data)
+    async def deliver(self, caller: Caller, data: bytes, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Write a response with records. It cannot be taken back, so large ones must not pile up."""
+        unread_bytes = max(
+            self.budget.used_bytes["responses"], 2 * caller.unread_bytes if caller.visitor else 0
+        )
+        if len(data) > _LARGE_RESPONSE_BYTES and unread_bytes >= 2 * self.budget.limit_bytes:
+            raise CallError(429, "unread responses leave no room for large records; try again later")
+        with Share(self.budget, "responses", 2 * len(data)) as share:  # The transport has a copy.
+            caller.unread_bytes += share.size_bytes
+            try:
+                await write(data)
+            finally:
+                caller.unread_bytes -= share.size_bytes
+
+    @contextmanager
+    def request(self, caller: Caller, size_bytes: int) -> Iterator[None]:
+        """Count a publish against the budget while the block runs, or refuse it."""
+        self.check_room(caller)
+        caller.publishing_bytes += size_bytes
+        try:
+            with Share(self.budget, "requests", size_bytes):
+                yield
+        finally:
+            caller.publishing_bytes -= size_bytes
 
     def check_room(self, caller: Caller) -> None:
         """Refuse a publish if the budget is full. One login, which a quota may delay, gets half of it."""
@@ -129,22 +142,26 @@ class Gateway:
     async def _store(
         self, caller: Caller, topic: str, records: NewRecords, formats: Formats, size_bytes: int
     ) -> list[tuple[int, int]]:
-        self.check_room(caller)
         began_s = self.clock.monotonic()
-        caller.publishing_bytes += size_bytes
         try:
-            with Share(self.budget, "requests", size_bytes):
+            with self.request(caller, size_bytes):
                 await formats.encode(topic, records)
                 await caller.producer.start()
                 positions = await store(caller.client, caller.producer, topic, records)
         except PartlyStoredError as error:
             self.metrics.published.inc(error.outcomes.count("S"))
             raise
-        finally:
-            caller.publishing_bytes -= size_bytes
         self.metrics.published.inc(len(positions))
         self.metrics.publish_seconds.observe(self.clock.monotonic() - began_s)
         return positions
+
+    async def look_for_partitions(self) -> None:
+        """Refresh the metadata often, because gateways that disagree send one key to two partitions."""
+        while True:
+            await self.clock.sleep(_REFRESH_S)
+            for caller in (self._anyone, *self._callers.values()):
+                if caller.client.metadata.view.topics:
+                    caller.client.metadata.refresh_soon()
 
     async def fail_when_stopping(self) -> None:
         await self.stopping.wait()

@@ -59,7 +59,8 @@ _STATUSES: dict[int, tuple[type[Exception], ...]] = {
     ),
 }
 _ADVICE = {
-    410: "Start again from 'earliest' or 'latest', or reset a group with `streamctl group`.",
+    404: "Check that it exists, and that you may describe it.",
+    410: "Replace a cursor with 'earliest' or 'latest'; for a group, use `streamctl group reset`.",
     503: "Try again.",
 }
 """Replaces advice that is meant for programs which use the SDK."""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import urlsplit
+
+import msgspec
 
 from streamkeep import ConsumedBatch, Password
 from streamkeep.gateway.errors import CallError
@@ -14,6 +17,8 @@ from streamkeep.security import Credentials
 from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep.web.addresses import is_loopback
 from streamkeep_common.seams import Clock
+
+_JSON_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"')
 
 
 class Shown(NamedTuple):
@@ -39,7 +44,8 @@ class Formats(NamedTuple):
         if (self.key_message and not self.key) or (self.value_message and not self.value):
             raise ValueError("key_message and value_message need the format 'registry'")
         if self.key:
-            records.keys = await self.key.encode(topic, "key", self.key_message, records.keys)
+            keys = [None if each is None else json_key(each) for each in records.keys]
+            records.keys = await self.key.encode(topic, "key", self.key_message, keys)
         if self.value:
             records.values = await self.value.encode(topic, "value", self.value_message, records.values)
 
@@ -48,6 +54,15 @@ class Formats(NamedTuple):
         keys, key_errors = await self.key.decode(batch.topic, "key", keys) if self.key else (keys, {})
         values, errors = await self.value.decode(batch.topic, "value", values) if self.value else (values, {})
         return Shown(batch, keys, values, key_errors, errors)
+
+
+def json_key(text: bytes) -> bytes:
+    """Remove the spaces and escapes in which JSON libraries differ, which would change the partition."""
+    try:
+        compact = msgspec.json.format(text, indent=-1)
+        return _JSON_STRING.sub(lambda found: msgspec.json.encode(msgspec.json.decode(found[0])), compact)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ValueError(f"a key is not JSON: {error}") from None
 
 
 def converter_for(options: GatewayOptions, credentials: Credentials | None, clock: Clock) -> JsonConverter:

@@ -40,7 +40,6 @@ class Reading:
 
     async def step(self, max_records: int, timeout_s: float) -> Step:
         """Wait until the cursor moves, or for `timeout_s`."""
-        self._caller.look_for_partitions()
         before, key = self.reader.cursor, self._selection.key
         batches = await self.reader.take(max_records, timeout_s)
         if key is not None:
@@ -56,7 +55,7 @@ class Reading:
         """Write the first cursor, and then records and heartbeats, without end."""
         await write(encode(Step(self.reader.cursor, [], self.reader.cursor)))
         while True:
-            await self._gateway.deliver(encode(await self._next(max_records)), write)
+            await self._gateway.deliver(self._caller, encode(await self._next(max_records)), write)
 
     async def _next(self, max_records: int) -> Step:
         now = self._gateway.clock.monotonic
@@ -76,6 +75,10 @@ async def read(
         await reader.open(selection.start)
         await use(Reading(gateway, caller, selection, reader))
 
+    if selection.key is not None and selection.formats.key:
+        raise ValueError(
+            "`key` is compared with the stored bytes, so it cannot be combined with `key_format`"
+        )
     with gateway.stream():
         reader = TopicReader(caller.client, gateway.budget, selection.topic, selection.partitions)
         try:

@@ -29,6 +29,7 @@ from streamkeep_common.server.metrics import MetricsEndpoint
 
 _KEEP_ALIVE_S = 75
 """Longer than proxies keep idle connections, or a publish could fail on one that is just being closed."""
+_FROZEN_CLIENT_MS = 60_000
 _POLL_S = 0.05
 _LAST_RESPONSES_S = 2.0
 
@@ -66,7 +67,9 @@ async def serving(bootstrap: str, options: GatewayOptions) -> AsyncIterator[Addr
         rpc = RpcListener(gateway)
         stack.push_async_callback(rpc.close)
         grpc_port = await rpc.start(_address(options.grpc_host, options.grpc_port))
-        await stack.enter_async_context(running(web, listener, *([front.run()] if front else [])))
+        await stack.enter_async_context(
+            running(web, listener, gateway.look_for_partitions(), *([front.run()] if front else []))
+        )
         scheme = "https" if options.https_certificate_file else "http"
         try:
             url = f"{scheme}://{_address(options.host, listener.getsockname()[1])}"
@@ -127,13 +130,16 @@ async def _disconnect(web: uvicorn.Server, clock: Clock) -> None:
 
 def _listen(host: str, port: int) -> socket.socket:
     try:
-        return listen(host, port)
+        listener = listen(host, port)
     except OSError as error:
         kind = PortInUseError if error.errno == errno.EADDRINUSE else StartError
         reason = error.strerror.partition(" (")[0] if error.strerror else error
         raise kind(
             f"cannot listen on {_address(host, port)}: {reason}", advice=PortInUseError.advice
         ) from None
+    if option := getattr(socket, "TCP_USER_TIMEOUT", None):  # Connections inherit it. Only Linux has it.
+        listener.setsockopt(socket.IPPROTO_TCP, option, _FROZEN_CLIENT_MS)
+    return listener
 
 
 def _address(host: str, port: int) -> str:

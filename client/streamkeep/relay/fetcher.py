@@ -69,6 +69,10 @@ class BudgetFetcher(Fetcher):
         self._room_records = records
         self._room_bytes = self._take_bytes = TIGHT_TAKE_BYTES if is_tight else TAKE_BYTES
 
+    def shuffle(self) -> None:
+        """Reorder the partitions' turns, or a series of short reads could always serve the same one."""
+        self._low = dict.fromkeys(self._client.rng.sample(list(self._low), len(self._low)))
+
     def assign(self, readers: list[PartitionReader], *, window_bytes: int = 0) -> None:  # noqa: ARG002
         super().assign(readers, window_bytes=0)
         self._count()

@@ -16,7 +16,7 @@ from streamkeep.relay.budget import MemoryBudget
 from streamkeep.relay.cursors import MAX_PARTITIONS, Cursor
 from streamkeep.relay.fetcher import BudgetFetcher
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, TimedOutError
+from streamkeep_common.errors import NoQuorumError, OffsetOutOfRangeError, StreamkeepError, TimedOutError
 
 _PATIENCE_S = 3.0
 """How long partitions without a leader may delay the start of the others."""
@@ -43,16 +43,12 @@ class TopicReader:
         cursor = None if start in ("earliest", "latest") else Cursor.parse(start, self._chosen)
         await self._client.metadata.learn([TopicPartition(self._topic, 0)], force=True)
         view = await self._client.metadata.topic(self._topic, timeout_s=self._client.request_timeout_s)
-        self._topic_id = view.topic_id
-        self._cluster_epoch = (cursor or self._client.metadata.view).cluster_epoch
+        if cursor is not None and not self._fits(cursor, view):
+            view = await self._confirm(cursor)
+        self._topic_id, self._cluster_epoch = view.topic_id, self._client.metadata.view.cluster_epoch
         if cursor is None:
             self._assign(view, await self._look_up(view, "latest" if start == "latest" else "earliest"))
-        elif cursor.topic_id != view.topic_id or max(cursor.positions) >= len(view.partitions):
-            raise OffsetOutOfRangeError(
-                f"the cursor is from another topic or cluster, or '{self._topic}' was recreated or restored"
-            )
         else:
-            self._check_cluster_epoch()
             self._assign(view, cursor.positions)
         is_answered = await self._until_answered(any, self._client.request_timeout_s)
         if not await self._until_answered(all, _PATIENCE_S):
@@ -62,6 +58,7 @@ class TopicReader:
                 raise reader.failure
         if not is_answered:
             raise TimedOutError(f"no broker has answered for topic '{self._topic}'", advice="Try again.")
+        self._fetcher.shuffle()
 
     async def close(self) -> None:
         await self._fetcher.close()
@@ -97,6 +94,25 @@ class TopicReader:
         ):
             self._assign(view, {})
         return batches
+
+    def _fits(self, cursor: Cursor, view: TopicView) -> bool:
+        origin = view.topic_id, self._client.metadata.view.cluster_epoch
+        return (cursor.topic_id, cursor.cluster_epoch) == origin and max(cursor.positions) < len(
+            view.partitions
+        )
+
+    async def _confirm(self, cursor: Cursor) -> TopicView:
+        """Refuse a cursor for good only by current metadata. Another process may have had newer."""
+        metadata = self._client.metadata
+        if (error := await metadata.refresh(at_once=True)) or metadata.view.stale:
+            raise error or NoQuorumError("without a quorum, the cursor cannot be checked")
+        view = await metadata.topic(self._topic, timeout_s=self._client.request_timeout_s)
+        if not self._fits(cursor, view):
+            raise OffsetOutOfRangeError(
+                f"the cursor is from another topic or cluster, or from before '{self._topic}' was recreated "
+                "or the cluster was restored or recovered"
+            )
+        return view
 
     def _take_fetched(self, max_records: int) -> list[ConsumedBatch]:
         self._fetcher.allow(max_records)

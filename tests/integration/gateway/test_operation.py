@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+import grpc
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
@@ -12,6 +13,7 @@ from streamkeep.gateway.options import GatewayOptions
 from streamkeep.gateway.rpc.service import SERVICE
 from streamkeep.gateway.server import serving
 from streamkeep.gateway.v1 import gateway_pb2 as pb
+from streamkeep.gateway.v1.gateway_pb2_grpc import GatewayServiceStub
 from streamkeep.testing import Cluster
 from tests.integration.gateway.clients import ack, connected, events, fails, gateway_of, receive
 from tests.support.ports import reserve_address
@@ -110,3 +112,30 @@ async def test_a_stop_does_not_blame_the_jobs_that_it_interrupts(cluster, gatewa
         await receive(stream, 1)
     (job,) = await receive(await gateway.join(topic, queue=topic), 1)
     assert job.delivery_count == 1
+
+
+async def test_a_publish_counts_before_its_message_has_arrived(cluster, topic):
+    async with gateway_of(
+        cluster, memory_bytes=2**20, metrics_listen=(metrics := reserve_address())
+    ) as gateway:
+        _arriving = [gateway.channel.stream_unary(f"/{SERVICE}/Publish")() for _ in range(4)]
+        await has_metric(gateway, metrics, 'memory_bytes{use="requests"} 1.0')
+        await fails(gateway.publish(topic, b"a"), "RESOURCE_EXHAUSTED")
+
+
+async def test_unread_responses_keep_out_only_large_records(cluster, topic):
+    async with gateway_of(
+        cluster, memory_bytes=2**20, metrics_listen=(metrics := reserve_address())
+    ) as gateway:
+        for value in (b"small", *[bytes(900_000)] * 3):
+            await gateway.publish(topic, value)
+        options = [("grpc.enable_http_proxy", 0), ("grpc.http2.bdp_probe", 0)]
+        async with grpc.aio.insecure_channel(gateway.grpc_address, options) as channel:
+            _unread = [
+                GatewayServiceStub(channel).Read(pb.ReadRequest(topic=topic, start="earliest"))
+                for _ in range(2)
+            ]
+            await has_metric(gateway, metrics, 'memory_bytes{use="responses"} 3.6')
+            cursor = (await gateway.page(topic, limit=1))["cursor"]
+            await gateway.page(topic, 429, start=cursor)
+        await eventually(lambda: gateway.page(topic, start=cursor))

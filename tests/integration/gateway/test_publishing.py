@@ -192,3 +192,20 @@ async def test_json_is_converted_with_the_topics_schema(cluster, gateway, topic,
         (b"", ""),
         (b"plain", plain["value_error"]),
     ]
+
+
+async def test_a_json_key_has_the_same_bytes_however_it_is_written(cluster, gateway, topic):
+    subject, path = f"{cluster.registry_url}/subjects/{topic}-key/versions", f"/v1/topics/{topic}"
+    prefix = (
+        (await gateway.http.post(subject, json={"schemaType": "JSON", "schema": "{}"}))
+        .json()["id"]
+        .to_bytes(5)
+    )
+    plain = r'["é</\"\\",1.0]'
+    for key in (plain, r'[ "\u00e9\u003c\/\u0022\\", 1.0 ]'):
+        await gateway.http.post(f"{path}/batches", content=f'{{"records":[{{"key_json":{key},"value":""}}]}}')
+        await gateway.http.post(
+            f"/topics/{topic}", content=f'{{"records":[{{"key":{key}}}]}}', headers=V2_JSON
+        )
+        await gateway.http.post(f"{path}/records", params={"key": key, "key_format": "registry"})
+    assert [each.key.removeprefix(prefix).decode() for each in cluster.records(topic)] == [plain] * 6

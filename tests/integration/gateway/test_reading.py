@@ -5,12 +5,14 @@ import random
 from dataclasses import replace
 
 import jsonschema
+import pytest
 from aiokafka import AIOKafkaProducer
 
 from streamkeep import Producer
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep.relay import Cursor
 from tests.integration.gateway.clients import events, fails, gateway_of, receive
+from tests.support.waiting import eventually
 
 
 async def test_pages_return_every_record_once_and_fit_the_openapi_document(cluster, gateway):
@@ -88,11 +90,25 @@ async def test_readers_can_choose_partitions_and_a_key(cluster, gateway):
     await gateway.page(topic, 400, start=cursor)
     await gateway.page(topic, 400, start=cursor[:-1], partition=1)
     await gateway.page(topic, 404, partition=2)
+    await gateway.page(topic, 400, key="a", key_format="registry")
 
 
-async def test_new_partitions_are_read_from_their_start(gateway, admin, topic, monkeypatch):
-    for module in ("reading", "callers"):
-        monkeypatch.setattr(f"streamkeep.gateway.{module}.HEARTBEAT_S", 0.1)
+@pytest.fixture
+def quick_refreshes(monkeypatch):
+    for name in ("reading.HEARTBEAT_S", "core._REFRESH_S"):
+        monkeypatch.setattr(f"streamkeep.gateway.{name}", 0.1)
+
+
+async def test_keys_soon_spread_over_new_partitions(quick_refreshes, gateway, admin, topic):
+    async def is_moved():
+        assert (await gateway.publish(topic, b"", key=b"a")).positions[0].partition == 1
+
+    await gateway.publish(topic, b"", key=b"a")
+    await admin.add_partitions(topic, 3)
+    await eventually(is_moved, 30)
+
+
+async def test_new_partitions_are_read_from_their_start(quick_refreshes, gateway, admin, topic):
     stream = gateway.rpc.Read(pb.ReadRequest(topic=topic))
     cursor = (await stream.read()).cursor
     await admin.add_partitions(topic, 2)
@@ -126,3 +142,13 @@ async def test_converted_and_large_batches_use_up_credit_as_the_broker_counts_it
         await asyncio.gather(*[await producer.send(topic, each) for each in values])
     for stream in (live, gateway.rpc.Read(pb.ReadRequest(topic=topic, start="earliest"))):
         assert [each.value for each in await receive(stream, 200)] == values
+
+
+async def test_the_backlog_of_one_partition_does_not_keep_pages_from_the_others(cluster, gateway):
+    topic, page, seen = cluster.topic(partitions=2), {"cursor": "earliest"}, []
+    for partition in (0, 1):
+        await gateway.publish(topic, *[b""] * 50, partition=partition)
+    while len(set(seen)) < 2:
+        page = await gateway.page(topic, start=page["cursor"], limit=1)
+        seen += [each["partition"] for each in page["records"]]
+    assert len(seen) < 50

@@ -3,11 +3,12 @@
 import asyncio
 import random
 from contextlib import AsyncExitStack
+from dataclasses import replace
 
 import pytest
 
 from streamkeep import Producer
-from streamkeep.errors import DeliveryTimeoutError
+from streamkeep.errors import DeliveryTimeoutError, StreamkeepError
 from streamkeep.relay import (
     GroupRelay,
     MemoryBudget,
@@ -75,30 +76,32 @@ def test_stalled_readers_neither_exceed_the_budget_nor_hold_up_others_and_lose_n
     on_cluster(story, partitions=3)
 
 
+async def follow(world, budget, rng, seen):
+    cursor = "earliest"
+    while True:
+        async with AsyncExitStack() as stack:
+            reader = await opened(stack, world, budget, cursor)
+            for _ in range(rng.randint(1, 9)):
+                seen += places(await reader.take(rng.randint(1, 30), 1))
+            cursor = str(reader.cursor)
+
+
+async def consume(relay, rng, seen):
+    while True:
+        for handout in await relay.take():
+            seen += places([handout.batch])
+            for ack_id in handout.ack_ids:
+                asyncio.get_running_loop().call_later(rng.random(), relay.ack, [ack_id])
+
+
 @pytest.mark.parametrize("seed", range(2))
 def test_readers_miss_and_repeat_nothing_while_brokers_fail(seed, monkeypatch):
     monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", seed)
     rng, budget = random.Random(seed), MemoryBudget(MIB // 8)
 
-    async def follow(world, seen):
-        cursor = "earliest"
-        while True:
-            async with AsyncExitStack() as stack:
-                reader = await opened(stack, world, budget, cursor)
-                for _ in range(rng.randint(1, 9)):
-                    seen += places(await reader.take(rng.randint(1, 30), 1))
-                cursor = str(reader.cursor)
-
-    async def consume(relay, seen):
-        while True:
-            for handout in await relay.take():
-                seen += places([handout.batch])
-                for ack_id in handout.ack_ids:
-                    asyncio.get_running_loop().call_later(rng.random(), relay.ack, [ack_id])
-
     async def story(world):
         followed, grouped, queued, stored, relays = [], [], [], [], []
-        tasks = [asyncio.create_task(follow(world, followed))]
+        tasks = [asyncio.create_task(follow(world, budget, rng, followed))]
         for _ in range(3):
             for relay, seen in (
                 (GroupRelay(world.client, budget, ["t"], group="g", max_unacked=9), grouped),
@@ -106,7 +109,7 @@ def test_readers_miss_and_repeat_nothing_while_brokers_fail(seed, monkeypatch):
             ):
                 await relay.join()
                 relays.append(relay)
-                tasks += map(asyncio.create_task, (consume(relay, seen), relay.watch()))
+                tasks += map(asyncio.create_task, (consume(relay, rng, seen), relay.watch()))
             broker = rng.randint(1, 3)
             for step in range(4):
                 records = NewRecords(
@@ -140,5 +143,18 @@ def test_a_record_without_an_answer_is_unknown_and_one_that_was_never_sent_is_no
             assert caught.value.outcomes == "UU"
             with pytest.raises(DeliveryTimeoutError):
                 await store(world.client, producer, "t", NewRecords([b"d"]))
+
+    on_cluster(story)
+
+
+def test_a_cursor_is_not_refused_for_good_by_metadata_that_may_be_old():
+    async def story(world):
+        async with AsyncExitStack() as stack:
+            cursor = (await opened(stack, world, MemoryBudget(MIB))).cursor
+            newer = replace(cursor, positions={0: (0, 0), 1: (0, 0)})
+            world.cluster.coordinators[1].kill()
+            with pytest.raises(StreamkeepError) as caught:
+                await opened(stack, world, MemoryBudget(MIB), str(newer))
+            assert caught.value.retriable
 
     on_cluster(story)

@@ -105,8 +105,11 @@ async def read_page(gateway: Gateway, caller: Caller, exchange: Exchange, query:
     async def respond(reading: Reading) -> None:
         with Share(gateway.budget, "responses") as share:
             body = await collect(reading, share)
-            await exchange.start(200, JSON, {"content-length": str(len(body))})
-            await exchange.write(body)
+        await gateway.deliver(caller, body, write)
+
+    async def write(body: bytes) -> None:
+        await exchange.start(200, JSON, {"content-length": str(len(body))})
+        await exchange.write(body)
 
     await first_of(read(gateway, caller, selection, respond), exchange.fail_when_disconnected())
     await exchange.end()

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
 
-from streamkeep.gateway.formats import Formats, Shown
+from streamkeep.gateway.formats import Formats, Shown, json_key
 from streamkeep.gateway.http import shapes
 from streamkeep.relay import NewRecords
 
@@ -40,28 +40,30 @@ def _given(name: str, text: shapes.Text, data: bytes | UnsetType, json: shapes.J
         return data
     if json is UNSET and name != "key":
         raise ValueError(f'lacks a {name}; for a null one, such as a tombstone, give "value": null')
-    return None if json is UNSET else _compact(json)
+    return None if json is UNSET else _compact(name, json)
 
 
 def confluent_records(batch: shapes.ConfluentBatch, partition: int | None, *, is_json: bool) -> NewRecords:
     """`partition` is the one in the path, if any."""
 
-    def stored(given: shapes.Json) -> bytes | None:
+    def stored(name: str, given: shapes.Json) -> bytes | None:
         if given is UNSET or bytes(given) == b"null":
             return None
-        return _compact(given) if is_json else msgspec.json.decode(given, type=bytes)
+        return _compact(name, given) if is_json else msgspec.json.decode(given, type=bytes)
 
     if partition is not None and any(each.partition not in (None, partition) for each in batch.records):
         raise ValueError(f"a record names another partition than the path, which has {partition}")
     return NewRecords(
-        [stored(each.value) for each in batch.records],
-        [stored(each.key) for each in batch.records],
+        [stored("value", each.value) for each in batch.records],
+        [stored("key", each.key) for each in batch.records],
         partitions=[each.partition if partition is None else partition for each in batch.records],
     )
 
 
-def _compact(json: Raw) -> bytes:
-    """Remove the spaces, which must not decide a key's partition. Numbers keep their digits."""
+def _compact(name: str, json: Raw) -> bytes:
+    """Remove the spaces. Numbers keep their digits."""
+    if name == "key":
+        return json_key(bytes(json))
     return msgspec.json.format(bytes(json).decode(), indent=-1).encode()
 
 

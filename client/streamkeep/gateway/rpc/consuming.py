@@ -76,7 +76,7 @@ class _Session:
 
     async def _feed(self) -> None:
         while True:
-            await self._gateway.deliver(await self._next_response(), self._stream.write)
+            await self._gateway.deliver(self._caller, await self._next_response(), self._stream.write)
 
     async def _next_response(self) -> bytes:
         handouts = await self._relay.take()

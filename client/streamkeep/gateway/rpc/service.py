@@ -22,6 +22,8 @@ from streamkeep.web.audit import Call
 
 SERVICE = "streamkeep.gateway.v1.GatewayService"
 OUTCOMES_TRAILER = "streamkeep-outcomes"
+_ARRIVING_BYTES = 256 * 1024
+"""What a publish counts while it arrives. gRPC tells its size only afterwards."""
 
 Handler = Callable[[Gateway, Caller, Stream], Awaitable[bytes | None]]
 
@@ -58,8 +60,8 @@ def _admitting(gateway: Gateway, name: str, handler: Handler) -> Callable[..., A
 
 
 async def _publish(gateway: Gateway, caller: Caller, stream: Stream) -> bytes:
-    gateway.check_room(caller)
-    request = await stream.first(pb.PublishRequest)
+    with gateway.request(caller, _ARRIVING_BYTES):
+        request = await stream.first(pb.PublishRequest)
     formats = formats_of(
         caller, request, key_message=request.key_message, value_message=request.value_message
     )
