@@ -2,19 +2,24 @@
 
 import re
 from contextlib import ExitStack
+from pathlib import Path
 from types import SimpleNamespace
 
+import grpc
 import pytest
 
 from streamctl.console.pages import SECTIONS
 from streamctl.console.sessions import MAX_SESSIONS_PER_USER
 from streamkeep import Acl, Password, Token, blocking
+from streamkeep.gateway.http.routes import ROUTES as GATEWAY_ROUTES
+from streamkeep.gateway.v1.gateway_pb2 import DESCRIPTOR
 from streamkeep.registry.routes import ROUTES
 from streamkeep.testing import Cluster
 from tests.security.provider import Provider, now_s
 from tests.support.console import Visitor, wait_until
 from tests.support.ports import reserve_address
-from tests.support.web_services import running_registry, running_service
+from tests.support.waiting import DEADLINE_S
+from tests.support.web_services import authorization, https_flags, running_registry, running_service
 
 pytestmark = pytest.mark.process
 
@@ -25,6 +30,9 @@ PUBLIC = {
     "registry GET /v1/metadata/id",
     "console GET /login",
     "console POST /login",
+    "gateway GET /healthz",
+    "gateway GET /readyz",
+    "gateway GET /openapi.json",
 }
 CONSOLE_ROUTES = [(each.method, each.path) for section in SECTIONS for each in section.endpoints]
 LIFETIME_S = 10
@@ -59,8 +67,13 @@ def web(tmp_path_factory):
             f"--schema-registry-token-file={folder / 'token'}",
         ]
         console = enter(running_service(cluster, folder, "console", *flags))
-        port = int(address.rpartition(":")[2])
-        yield SimpleNamespace(admin=admin, provider=provider, registry=registry, console=console, port=port)
+        port, rpc_address = int(address.rpartition(":")[2]), reserve_address()
+        flags = ["--login", "--listen=localhost:0", f"--grpc-listen={rpc_address}", *https_flags(cluster)]
+        gateway = enter(running_service(cluster, folder, "gateway", *flags))
+        trust = grpc.ssl_channel_credentials(Path(gateway.ca_file).read_bytes())
+        channel = enter(grpc.secure_channel(rpc_address, trust, [("grpc.enable_http_proxy", 0)]))
+        services = {"registry": registry, "console": console, "gateway": gateway}
+        yield SimpleNamespace(admin=admin, provider=provider, port=port, channel=channel, **services)
 
 
 def browser(web, credentials):
@@ -87,15 +100,27 @@ def served_routes(web, credentials, browsers):
         for (method, path), visitor in zip(CONSOLE_ROUTES, browsers, strict=True)
         if console_serves(visitor, method, path)
     }
-    for route in ROUTES:
-        path = "/" + "/".join(route.segments)
-        if web.registry.call(credentials, route.method, filled(path))[0] not in (401, 429):
-            served.add(f"registry {route.method} {path}")
-    return served
+    routes = [("registry", each.method, "/" + "/".join(each.segments)) for each in ROUTES]
+    routes += [("gateway", each.method, each.path) for each in GATEWAY_ROUTES]
+    served |= {" ".join(each) for each in routes if serves(web, credentials, *each)}
+    rpcs = [f"/{it.full_name}/{each.name}" for it in DESCRIPTOR.services_by_name.values() for each in it.methods]
+    return served | {each for each in rpcs if serves_rpc(web, credentials, each)}
+
+
+def serves(web, credentials, service, method, path):
+    return getattr(web, service).call(credentials, method, filled(path))[0] not in (401, 429)
+
+
+def serves_rpc(web, credentials, path):
+    metadata = [("authorization", authorization(credentials))] if credentials else []
+    call = web.channel.stream_stream(path)(iter([b""]), DEADLINE_S, metadata)
+    return call.code() != grpc.StatusCode.UNAUTHENTICATED and "Too many logins" not in call.details()
 
 
 def admissions(web, credentials):
-    return {web.registry.call(credentials, "GET", "/schemas/ids/1")[0] not in (401, 429)}
+    """Ask the routes that remember an earlier check."""
+    routes = (("registry", "GET", "/schemas/ids/1"), ("gateway", "POST", "/v1/publish"))
+    return {serves(web, credentials, *each) for each in routes}
 
 
 def missing(web):

@@ -22,6 +22,7 @@ from streamctl.invocation import (
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.durations import Milliseconds
+from streamctl.ui.findings import note_findings
 from streamctl.ui.output import emit, note
 from streamctl.ui.positions import parse_position
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
@@ -90,13 +91,16 @@ def create(invocation: Invocation, /, *, name: str, start: str, **definition: An
     streamctl queue create ledger --topic payments --order key --start end
     """
     from streamctl.connection import ask
+    from streamkeep.mirror.logs.exposure import exposure
 
     question = _start_question(start)
     _check_definition(name, definition)
 
     async def run(cluster: Cluster) -> QueueInfo:
         await cluster.admin.create_queue(name, start=question, **definition)
-        return await cluster.admin.describe_queue(name)
+        info = await cluster.admin.describe_queue(name)
+        note_findings(await exposure(cluster.client, {info.definition.dead_letters: info.definition.topic}))
+        return info
 
     for problem in ask(invocation, run).problems:
         note(f"warning: {problem}")
