@@ -1,7 +1,7 @@
 """What the registry, the console and the gateway promise alike, on a secured cluster of real processes."""
 
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -103,7 +103,9 @@ def served_routes(web, credentials, browsers):
     routes = [("registry", each.method, "/" + "/".join(each.segments)) for each in ROUTES]
     routes += [("gateway", each.method, each.path) for each in GATEWAY_ROUTES]
     served |= {" ".join(each) for each in routes if serves(web, credentials, *each)}
-    rpcs = [f"/{it.full_name}/{each.name}" for it in DESCRIPTOR.services_by_name.values() for each in it.methods]
+    rpcs = [
+        f"/{it.full_name}/{each.name}" for it in DESCRIPTOR.services_by_name.values() for each in it.methods
+    ]
     return served | {each for each in rpcs if serves_rpc(web, credentials, each)}
 
 
@@ -114,6 +116,8 @@ def serves(web, credentials, service, method, path):
 def serves_rpc(web, credentials, path):
     metadata = [("authorization", authorization(credentials))] if credentials else []
     call = web.channel.stream_stream(path)(iter([b""]), DEADLINE_S, metadata)
+    with suppress(grpc.RpcError):
+        list(call)
     return call.code() != grpc.StatusCode.UNAUTHENTICATED and "Too many logins" not in call.details()
 
 
@@ -197,6 +201,12 @@ def test_rules_and_audit_events_see_the_real_user_and_the_address_behind_a_trust
         )
         assert [(it["kind"], it["host"]) for it in refusals] == [("authorization", "192.0.2.1")] * 2
         assert token.token not in service.log.read_text()
+
+
+def test_a_refused_token_gets_the_reason(web):
+    token = Token(web.provider.token(aud="elsewhere"))
+    status, text = web.registry.call(token, "GET", "/subjects")
+    assert status == 401 and "audience" in text and token.token not in text
 
 
 def test_a_failed_login_is_audited_without_its_password(web):

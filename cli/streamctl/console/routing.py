@@ -24,7 +24,8 @@ PAGE_TIMEOUT_S = 15.0
 _STATUSES = {ExitCode.NOT_FOUND: 404, ExitCode.UNAVAILABLE: 503}
 _AUDITED = (
     *("subject", "version", "permanent", "level", "name", "id", "topic", "destination", "setting", "verb"),
-    *("principal", "operation", "resource_type"),
+    *("principal", "operation", "resource_type", "deny", "prefix", "host"),
+    *("partition", "partitions", "offset", "position", "plan", "transaction"),
 )
 """The fields that say what a form changes. Others may hold records or secrets."""
 

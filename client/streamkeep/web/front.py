@@ -97,10 +97,11 @@ class Front:
     async def _identify(self, credentials: Credentials) -> Identity:
         try:
             return await self.visitors.identify(credentials)
-        except (AuthenticationFailedError, ValueError):
-            raise RefusalError(
-                HTTPStatus.UNAUTHORIZED, "The cluster did not accept these credentials."
-            ) from None
+        except (AuthenticationFailedError, ValueError) as error:
+            message = "The cluster did not accept these credentials"
+            if not isinstance(credentials, Password):  # A token can be wrong in many ways.
+                message += f": {error.message if isinstance(error, AuthenticationFailedError) else error}"
+            raise RefusalError(HTTPStatus.UNAUTHORIZED, f"{message}.") from None
 
     @asynccontextmanager
     async def _attempt(self, user: str, address: str, digest: str) -> AsyncIterator[None]:

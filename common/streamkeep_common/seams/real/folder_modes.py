@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import stat
+import tempfile
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,10 +23,20 @@ def _protect(original: str | None, copy: str) -> bool:
         stat.S_IRWXO if original is None else _cannot_enter(Path(original)) | _cannot_read(Path(original))
     )
     try:
+        if closed and original is not None and Path(original).stat().st_gid != _group_of(Path(copy)):
+            closed |= stat.S_IRWXG
         Path(copy).mkdir(0o777 & ~closed, exist_ok=True)
     except OSError:  # The first write reports what is wrong with the destination.
         return True
     return not closed & ~_cannot_enter(Path(copy))
+
+
+def _group_of(folder: Path) -> int:
+    """Return the group that the folder has, or would get."""
+    if folder.exists():
+        return folder.stat().st_gid
+    with tempfile.TemporaryFile(dir=folder.parent) as probe:
+        return os.fstat(probe.fileno()).st_gid
 
 
 def _cannot_enter(folder: Path) -> int:
