@@ -123,7 +123,7 @@ def serves_rpc(web, credentials, path):
 
 def admissions(web, credentials):
     """Ask the routes that remember an earlier check."""
-    routes = (("registry", "GET", "/schemas/ids/1"), ("gateway", "POST", "/v1/publish"))
+    routes = (("registry", "GET", "/schemas/ids/1"), ("gateway", "GET", "/v1/topics/absent/records"))
     return {serves(web, credentials, *each) for each in routes}
 
 

@@ -24,11 +24,11 @@ async def subject_access(visit: Visit) -> May:
     """Return the user's current rights. Raises if the cluster cannot tell them."""
     if not visit.session.is_personal:
         return _always
-    admin, who = visit.console.cluster.admin, visit.session.identity
+    client, who = visit.console.cluster.client, visit.session.identity
     try:
-        if await is_super_user(admin, who.principal):
+        if await is_super_user(client, who.principal):
             return _always
-        rules = await subject_rules(admin)
+        rules = await subject_rules(client)
     except (AuthenticationFailedError, AuthorizationFailedError) as error:
         raise CommandError(f"the console itself cannot read the ACLs on subjects: {error.message}") from error
 

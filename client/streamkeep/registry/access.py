@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.registry.errors import Code, RequestError
 from streamkeep.registry.state import GLOBAL
@@ -50,7 +49,7 @@ class Gate:
     """Turns the Authorization header of a request into a `Caller`."""
 
     def __init__(self, client: Client, front: Front) -> None:
-        self._admin = ClusterAdmin(client)
+        self._client = client
         self._front = front
         self._super_users = Answers[bool](client.clock)
         self._rules = Answers[Authorizer](client.clock)
@@ -61,13 +60,13 @@ class Gate:
         who = await self._front.admit(credentials, call, max_age_s=max_age_s, in_outage=is_by_id)
         if await self._super_users.get(
             who.principal,
-            lambda: is_super_user(self._admin, who.principal),
+            lambda: is_super_user(self._client, who.principal),
             max_age_s=RULES_TTL_S,
             in_outage=is_by_id,
         ):
             return Caller(who, call.address)
         rules = await self._rules.get(
-            None, lambda: subject_rules(self._admin), max_age_s=RULES_TTL_S, in_outage=is_by_id
+            None, lambda: subject_rules(self._client), max_age_s=RULES_TTL_S, in_outage=is_by_id
         )
         return Caller(who, call.address, rules)
 

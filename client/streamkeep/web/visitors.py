@@ -67,9 +67,6 @@ class Visitors:
         self._open: dict[Credentials, Visitor] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
-    def __len__(self) -> int:
-        return len(self._open)
-
     async def identify(self, credentials: Credentials) -> Identity:
         """Ask the cluster. Raises AuthenticationFailedError, and ends the visitor, if it refuses them."""
         if (visitor := self._open.get(credentials)) is None:
