@@ -42,6 +42,7 @@ _STATUS_COLUMNS = (["Count"], ["Success"])
 """The column names that DuckDB returns for a statement that has no rows to show, such as COPY or SET."""
 _SHOW_TABLES = re.compile(r"\s*show\s+(all\s+)?tables\s*;?\s*", re.IGNORECASE)
 _EXACT_NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|DECIMAL\(\d+,\d+\)")
+_STRING = re.compile(r"'[^']*'")
 _NESTED = re.compile(r"(STRUCT|MAP)\(|.*\]$", re.DOTALL)
 _PLAIN = re.compile(rf"VARCHAR|BOOLEAN|FLOAT|DOUBLE|{_EXACT_NUMBER.pattern}")
 _TOPIC_SCHEMA = "memory.streamkeep_topics"
@@ -220,9 +221,10 @@ class Session:
 
     def _warn_of_aliases(self) -> None:
         """A subquery takes a name that its own table lacks from the outer query, without an error."""
+        names = _STRING.sub("", self._statement)
         for topic, table in self._in_views.items():
             for old, new in aliases_of(table).items():
-                has_old, has_new = (re.search(_word(it), self._statement, re.IGNORECASE) for it in (old, new))
+                has_old, has_new = (re.search(_word(it), names, re.IGNORECASE) for it in (old, new))
                 if has_old and not has_new and old not in self._aliases:
                     self._warnings.append(
                         f"In this query, {excerpt(old)} is not the field of topic {topic}, which is now "

@@ -17,15 +17,10 @@ class FieldChanges(NamedTuple):
     """The fields that the writer did not have, which hold defaults."""
     wrapper: str = ""
     """The name of the union's branch, if the fields are wrapped in `{"NAME": {...}}`."""
-    withheld: Mapping[str, Sequence[str]] = {}
-    """The aliases that must not be used, because a user's function may have looked for them in vain."""
-
-    def after_function(self) -> FieldChanges:
-        """Return the changes after a user's function, which may have meant to remove or mask a field.
-
-        It has seen only this form, so no field may return to another name or place.
-        """
-        return FieldChanges(added=self.added, withheld={**self.withheld, **self.aliases})
+    is_final: bool = False
+    """Whether a user's function has seen the value. It may have looked for a field in vain to remove it, so a
+    sink must not return the field to an earlier name or place.
+    """
 
     def renamed(self, names: Mapping[str, str]) -> FieldChanges:
         """Return the changes after a user has given fields these new names, which replace earlier ones."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import asdict
 
 import pytest
 
@@ -41,6 +42,12 @@ def written(cluster, sink, tmp_path):
         ("cents integer", {"verifies": True}, (5,)),
         ("CENTS integer, shop text", {"ignore_unknown_fields": True}, (5, "web")),
         ("cents integer, amount integer", {}, (5, 5)),
+        ("amount integer", {"transform": [f"{__name__}:scrub", MASK]}, (0,)),
+        (
+            "cents text, n integer",
+            {"transform": [{"type": "rename", "fields": {"cents": "n", "shop": "cents"}}]},
+            ("web", 5),
+        ),
         ("cents integer", {"auto_create": True}, (5, 5, "web")),
         ("cents integer, amount integer", {"transform": [MASK]}, (0, 0)),
         ("cents integer", {"transform": [{"type": "drop", "fields": ["cents"]}]}, (None,)),
@@ -67,7 +74,7 @@ def test_a_field_that_the_writer_has_set_still_needs_a_column(registry, written,
 
 def scrub(given):
     row = {name: each for name, each in json.loads(given.value).items() if name != "cents"}
-    return Record(given.topic, json.dumps(row).encode(), given.key)
+    return Record(**asdict(given) | {"value": json.dumps(row).encode()})
 
 
 def test_a_field_that_a_custom_transform_removes_does_not_return_by_its_alias(registry, written, caplog):

@@ -37,6 +37,7 @@ _CAST_KINDS = {"int": "integer", "float": "double", "string": "text", "bool": "b
 
 class _RowTransform(ABC):
     fields: Collection[str]
+    chooses_names = False
 
     def __call__(self, record: Record) -> Record:
         changes = record.value_changes if isinstance(record, DecodedRecord) else NO_CHANGES
@@ -44,7 +45,7 @@ class _RowTransform(ABC):
         if record.value is not None:
             record.value = self._edited(record.value, aliases, changes.wrapper)
         if published := published_types(record.headers):
-            header = types_header(_under_aliases(self.retype, published.members, aliases))
+            header = types_header(self._under_aliases(self.retype, published.members, aliases))
             record.headers = [header if each[0] == TYPES_HEADER else each for each in record.headers]
         return record
 
@@ -64,7 +65,21 @@ class _RowTransform(ABC):
             raise Rejected(f"the value is not a JSON object: {error}") from None
         if wrapper and wrapper not in self.fields and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
             row[wrapper] = Raw(self._edited(inner, aliases))
-        return msgspec.json.encode(_under_aliases(self.edit, row, aliases))
+        return msgspec.json.encode(self._under_aliases(self.edit, row, aliases))
+
+    def _under_aliases(
+        self,
+        edit: Callable[[dict[str, Any]], dict[str, Any]],
+        fields: dict[str, Any],
+        aliases: Mapping[str, str],
+    ) -> dict[str, Any]:
+        """Edit the fields while some of them have their aliases as their names."""
+        used = {name: alias for name, alias in aliases.items() if name in fields and alias not in fields}
+        if not used:
+            return edit(fields)
+        edited = edit({used.get(name, name): each for name, each in fields.items()})
+        names = {} if self.chooses_names else {alias: name for name, alias in used.items()}
+        return {names.get(name, name): each for name, each in edited.items()}
 
     def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
         """Return the published types of the edited row. By default, the edited fields lose theirs."""
@@ -80,6 +95,7 @@ class Rename(_RowTransform):
 
     fields: dict[str, str]
     """The new name of each field, by its old name."""
+    chooses_names = True
 
     def __call__(self, record: Record) -> Record:
         record = super().__call__(record)
@@ -190,24 +206,11 @@ def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Re
 
 
 def _results(transform: Transform, record: Record) -> list[Record]:
-    results = _as_records(transform(record.copy()))
     if not isinstance(record, DecodedRecord) or isinstance(transform, _RowTransform | Route):
-        return results
-    changes = record.value_changes.after_function()
+        return _as_records(transform(record.copy()))
+    results = _as_records(transform(Record.copy(record)))  # A user's function gets a plain record.
+    changes = record.value_changes._replace(is_final=True)
     return [DecodedRecord.of(each, record.key_changes, changes) for each in results]
-
-
-def _under_aliases(
-    edit: Callable[[dict[str, Any]], dict[str, Any]], fields: dict[str, Any], aliases: Mapping[str, str]
-) -> dict[str, Any]:
-    """Edit the fields while some of them have their aliases as their names."""
-    if not (
-        names := {alias: name for name, alias in aliases.items() if name in fields and alias not in fields}
-    ):
-        return edit(fields)
-    used = {name: alias for alias, name in names.items()}
-    edited = edit({used.get(name, name): each for name, each in fields.items()})
-    return {names.get(name, name): each for name, each in edited.items()}
 
 
 def _as_records(result: Record | Iterable[Record] | None) -> list[Record]:

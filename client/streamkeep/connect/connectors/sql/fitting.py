@@ -24,6 +24,8 @@ def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) ->
     key, fields, changes = entry.key, entry.fields, record.value_changes
     if isinstance(key, JsonKey) and record.key_changes.aliases:
         key = _fitted_key(table, key, record.key_changes)
+    if changes.is_final:
+        changes = FieldChanges(added=changes.added)
     if fields is not None:
         fields = _unwrapped(table, fields, changes.wrapper, adds_columns=adds_columns)
         for name in [] if adds_columns else [each for each in fields if not table.column_of(each)]:
@@ -37,7 +39,7 @@ def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) ->
 
 def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:
     """Where a table has columns for both names of a field, also fill the one that the writer has used."""
-    if not (isinstance(record, DecodedRecord) and (fields := entry.fields)):
+    if not (isinstance(record, DecodedRecord) and (fields := entry.fields)) or record.value_changes.is_final:
         return entry
     renamed = record.value_changes.written_as.items()
     earlier = {old: fields[new] for new, old in renamed if new in fields and _is_free(table, old, fields)}
@@ -46,14 +48,14 @@ def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:
 
 def unfilled_columns(table: Table, entry: Entry, record: Record) -> Iterator[tuple[str, str]]:
     """Yield each field, and its earlier name, whose column stays empty because of a user's transform."""
-    if isinstance(record, DecodedRecord) and (fields := entry.fields):
-        for name, aliases in record.value_changes.withheld.items():
+    if isinstance(record, DecodedRecord) and record.value_changes.is_final and (fields := entry.fields):
+        for name, aliases in record.value_changes.aliases.items():
             yield from ((name, each) for each in aliases if name in fields and _is_free(table, each, fields))
 
 
 def for_new_table(key: tuple[str, ...], entry: Entry, record: Record, settings: Settings) -> Entry:
     """Unwrap a union's record if only that can give a new table its key."""
-    if not (isinstance(record, DecodedRecord) and key and entry.fields):
+    if not (isinstance(record, DecodedRecord) and key and entry.fields) or record.value_changes.is_final:
         return entry
     if set(key) <= {*key_fields(entry.key, key, settings), *entry.fields}:
         return entry
