@@ -316,7 +316,7 @@ tier:
   enabled: false
   # The bucket, such as `s3://archive/prod`.
   url: ""
-  # Its options, such as `region: eu-west-1`. They are stored as plain text, so keys are refused.
+  # Its options, such as `region: eu-west-1`. They are stored as plain text, so keys belong in `keysSecret`.
   # @schema scalars
   options: {}
   # A secret whose key `keys` has lines such as `AWS_ACCESS_KEY_ID=...`. By default the pods use their cloud identity.

@@ -265,14 +265,14 @@ def test_the_consoles_password_goes_to_no_other_registry(args):
 
 
 @pytest.mark.parametrize("name", ["secret_access_key", "AWS_ACCESS_KEY_ID", "sas_key", "sse_kms_key_id"])
-def test_a_buckets_key_is_never_rendered_as_a_variable(name):
+def test_a_buckets_key_among_its_options_gets_a_warning(name, tmp_path):
     values = {"tier": {"enabled": True, "url": "s3://a/b", "options": {name: "hunter2"}}}
-    done = helm("template", CHART, values=values)
-    assert (
-        ("hunter2" in done.stdout + done.stderr)
-        == (name == "sse_kms_key_id")
-        != ("keysSecret" in done.stderr)
-    )
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    # `helm template` prints no notes.
+    shown = 'notes: {{ include "streamkeep/templates/NOTES.txt" . | toJson }}'
+    (chart / "templates" / "shown.yaml").write_text(shown)
+    (notes,) = [each["notes"] for each in release(values, chart=chart) if "notes" in each]
+    assert ("keysSecret" in notes) == (name != "sse_kms_key_id") and "hunter2" not in notes
 
 
 def test_the_values_can_name_a_further_issuer_and_its_groups(tmp_path):

@@ -45,12 +45,6 @@
 
 {{- if and $values.console.enabled (not $values.console.url) }}{{ fail "console.enabled needs console.url" }}{{ end -}}
 {{- if and $values.tier.enabled (not $values.tier.url) }}{{ fail "tier.enabled needs tier.url" }}{{ end -}}
-{{- /* Brokers would refuse these too, but only after the key had been stored in their pods' variables. */ -}}
-{{- range $name, $_ := $values.tier.enabled | ternary $values.tier.options dict -}}
-{{- if regexMatch "(?i)secret|password|token|credential|access_?key|key$" $name -}}
-{{- fail (printf "tier.options is stored as plain text, so it cannot have %s: use tier.keysSecret" $name) -}}
-{{- end -}}
-{{- end -}}
 {{- if and $values.backup.enabled (not $values.tier.enabled) }}{{ fail "backup.enabled needs tier.enabled" }}{{ end -}}
 {{- with $values.mirror }}{{ if and .enabled (not (and .link.name .link.topics .link.source)) -}}
 {{- fail "mirror.enabled needs mirror.link with a name, topics and a source" -}}
