@@ -11,14 +11,14 @@ from tests.support.ports import reserve_address
 from tests.support.waiting import DEADLINE_S
 
 
-def wait_for(condition, what, *programs):
+def wait_for(condition, what, *programs, interval_s=0.1):
     """Wait until a condition is true. The programs must run meanwhile."""
     deadline_s = time.perf_counter() + DEADLINE_S
     while not condition():
         for each in programs:
             assert each.process.poll() is None, f"{each.name} has exited: {each.errors[-2_000:]}"
         assert time.perf_counter() < deadline_s, f"waited {DEADLINE_S:.0f} s for {what}"
-        time.sleep(0.05)
+        time.sleep(interval_s)
 
 
 class Program:

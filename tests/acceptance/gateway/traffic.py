@@ -3,6 +3,7 @@
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 from tests.acceptance.gateway import guide, tools
 from tests.acceptance.gateway.programs import Program, wait_for
@@ -29,8 +30,8 @@ def flowing(site, topic, browser, origin):
         "java": (*tools.JAVA, "Load", topic, site.address),
         "node-member": ("node", "consume.js"),
         "go-member": ("./consume",),
-        "worker-1": ("node", "work.js"),
-        "worker-2": ("node", "work.js"),
+        "worker": ("node", "work.js"),
+        "batch-worker": ("node", "batches.js"),
     }
     login = {"authorization": site.variables["AUTHORIZATION"]}
     with ThreadPoolExecutor() as threads, ExitStack() as stack:
@@ -52,10 +53,13 @@ def _prepare(site, topic):
         "gateway.js": address | login,
         "consume.js": group,
         "consume.go": address | group | _GO_LOGIN,
-        "work.js": {"orders": topic, "shipping": f"{topic}-shipping", "maxUnacked: 10": "maxUnacked: 200"},
+        "work.js": {"orders": topic, "shipping": f"{topic}-shipping"},
         "events.html": page,
     }.items():
         (site.folder / name).write_text(guide.printed(name, changes))
+    # A message for each job, as work.js sends it, would take minutes for all of them.
+    queue = {"orders": topic, "group: 'billing'": f"queue: '{topic}-shipping', maxUnacked: 500"}
+    (site.folder / "batches.js").write_text(guide.printed("consume.js", queue))
     tools.build_go(site.folder, "consume.go")
 
 
@@ -78,7 +82,9 @@ class Traffic:
             each.result()
         count = (before + total) * BATCH
         for name in self._readers:
-            self._wait(lambda name=name: len(set(self._handled(name))) >= count, f"{name} to get everything")
+            wait_for(
+                partial(self._has_got, name, count), f"{name} to catch up", *self._programs, interval_s=1
+            )
 
     def check(self):
         """Fail for a lost, misplaced or reordered record. Return the repetitions by who has made them."""
@@ -111,6 +117,9 @@ class Traffic:
 
     def _acknowledged_batches(self):
         return sum(len(each.lines) for each in self._sent)
+
+    def _has_got(self, reader, count):
+        return len(set(self._handled(reader))) >= count
 
     def _handled(self, reader):
         return [line.partition(" ")[2] for each in self._readers[reader] for line in each.lines]
