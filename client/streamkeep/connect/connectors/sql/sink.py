@@ -96,9 +96,12 @@ class Sql(Settings, TransactionalSink):
             routed = await self._routed_topics()
             await self._run(lambda writer: writer.admit(routed))
             self._admitted.add(partition.topic)
-        topic = self.context.client.metadata.view.topics.get(partition.topic)
-        was_mirror = topic is not None and bool(topic.mirror.branches)
-        return await self._run(lambda writer: writer.stored_offset(partition, was_mirror=was_mirror))
+        may_repeat = self.mode != "upsert" and self._was_mirror(partition.topic)
+        return await self._run(lambda writer: writer.stored_offset(partition, may_repeat=may_repeat))
+
+    def _was_mirror(self, name: str) -> bool:
+        topic = self.context.client.metadata.view.topics.get(name)
+        return topic is not None and bool(topic.mirror.branches)
 
     async def write_range(self, span: Range, records: Sequence[Record]) -> None:
         await self._run(lambda writer: writer.write(span, records))

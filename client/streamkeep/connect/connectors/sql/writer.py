@@ -129,11 +129,11 @@ class Writer:
         with self._engine.begin() as connection:
             return self._offsets.written_topics(connection)
 
-    def stored_offset(self, partition: Partition, *, was_mirror: bool = False) -> int:
+    def stored_offset(self, partition: Partition, *, may_repeat: bool = False) -> int:
         with self._engine.begin() as connection:
             if self._look_up_offsets(connection) is None:
                 self._offsets.table.create(connection)
-            if was_mirror and self._settings.mode != "upsert":
+            if may_repeat:
                 self._offsets.refuse_namesake(connection, partition)
             return self._offsets.read(connection, partition)
 
