@@ -39,7 +39,17 @@ QUICK = (
     "tests/security/test_tokens.py",
 )
 """What CI runs. It should take at most four minutes on two cores."""
-FROM_RELEASE = ("tests", "docs", "examples", "pyproject.toml", "LICENSE", "*.md", "*.proto")
+FROM_RELEASE = (
+    "tests",
+    "docs",
+    "examples",
+    "Makefile",
+    "pyproject.toml",
+    "uv.lock",
+    "LICENSE",
+    "*.md",
+    "*.proto",
+)
 PRODUCT = ("protos", "common", "client", "coordinator", "broker", "cli", "deploy", "scripts")
 
 
