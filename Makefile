@@ -81,7 +81,8 @@ picture: setup ## Regenerate README's pictures; needs Chromium
 	$(BIN)/python scripts/demo_picture.py
 	$(BIN)/python scripts/console_pictures.py
 
-bench: bench-$(or $(ONLY),kafka) ## Run a benchmark (ONLY); by default, records and transactions beside Kafka
+# For other targets, ONLY can be a test's id, whose colons would break this rule.
+bench: bench-$(or $(subst :,,$(ONLY)),kafka) ## Run a benchmark (ONLY); by default, records and transactions beside Kafka
 
 trial: $(NAME) ## Run a long trial (NAME)
 	@test -n "$(NAME)" || { echo 'usage: make trial NAME=...; `make help` lists the names'; exit 2; }
