@@ -5,6 +5,7 @@ The variable RELEASE names another commit to take the tests from, to which no wa
 
 import argparse
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -50,6 +51,8 @@ FROM_RELEASE = (
     "*.md",
     "*.proto",
 )
+OWN_VARIABLES = ("MAKEFLAGS", "ONLY", "RELEASE", "CHECKOUT")
+"""The release's tests would take these for their own."""
 PRODUCT = ("protos", "common", "client", "coordinator", "broker", "cli", "deploy", "scripts")
 
 
@@ -76,7 +79,8 @@ def lay_out(folder, checkout):
 def run_tests(python, folder, selection, workers):
     command = [python, "-m", "pytest", "-q", "-p", "outcomes_plugin", "--continue-on-collection-errors"]
     command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
-    code = subprocess.run(command, cwd=folder, check=False).returncode
+    variables = {name: value for name, value in os.environ.items() if name not in OWN_VARIABLES}
+    code = subprocess.run(command, cwd=folder, env=variables, check=False).returncode
     if code not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         raise SystemExit(f"pytest could not run {' '.join(selection)} of {RELEASE} (status {code})")
     return json.loads((folder / "outcomes.json").read_text())
