@@ -208,7 +208,7 @@ def test_an_empty_list_of_scrapers_or_proxies_admits_nobody():
     resources = release(EVERYTHING | {"networkPolicy": {"monitoring": [], "ingress": []}})
     rules = [rule for each in of_kind(resources, "NetworkPolicy") for rule in each["spec"]["ingress"]]
     ports = {each["port"] for rule in rules for each in rule["ports"]}
-    assert ports == {7101, 7111, 7201, 7202, 7211, 7212, 8081, 9092, 9094}
+    assert ports == {7101, 7111, 7201, 7202, 7211, 7212, 8081, 8082, 8083, 9092, 9094}
 
 
 def test_further_anti_affinity_does_not_replace_the_charts():
