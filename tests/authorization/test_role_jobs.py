@@ -20,7 +20,7 @@ from streamkeep_common.tasks import cancel_and_wait
 from tests.sim.registry.process import avro
 from tests.support.cli.connect import Operator
 from tests.support.console import wait_until
-from tests.support.web_services import admin_flags, running_registry
+from tests.support.secured_services import admin_flags, running_registry
 
 pytestmark = pytest.mark.process
 

@@ -18,8 +18,8 @@ from streamkeep.testing import Cluster
 from tests.security.provider import Provider, now_s
 from tests.support.console import Visitor, wait_until
 from tests.support.ports import reserve_address
+from tests.support.secured_services import authorization, https_flags, running_registry, running_service
 from tests.support.waiting import DEADLINE_S
-from tests.support.web_services import authorization, https_flags, running_registry, running_service
 
 pytestmark = pytest.mark.process
 

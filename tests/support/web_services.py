@@ -1,79 +1,134 @@
-"""Runs the web services as `streamctl` processes with logins, beside a secured test cluster."""
+"""Runs the example applications as their guides say, and sends them requests."""
 
-import base64
-import http.client
 import json
 import os
-import ssl
+import re
+import shlex
+import signal
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPException
+from itertools import count
 from pathlib import Path
-from typing import NamedTuple
-from urllib.parse import urlsplit
+from threading import Event
+from urllib.request import ProxyHandler, Request, build_opener
 
-from streamkeep import Password
-from tests.support.waiting import DEADLINE_S
+import psutil
+from tenacity import Retrying, retry_if_result, stop_after_delay, wait_fixed
 
-
-def authorization(credentials):
-    if isinstance(credentials, Password):
-        return "Basic " + base64.b64encode(f"{credentials.user}:{credentials.password}".encode()).decode()
-    return f"Bearer {credentials.token}" if credentials else ""
+from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
+from tests.support.ports import reserve_port
+from tests.support.processes.service import terminate_all
 
 
-def admin_flags(cluster):
-    names = ("ca_file", "certificate_file", "key_file")
-    return [f"--{each.replace('_', '-')}={getattr(cluster.tls, each)}" for each in names]
+def until(condition):
+    retrying = Retrying(
+        retry=retry_if_result(lambda met: not met), stop=stop_after_delay(TIMEOUT_S), wait=wait_fixed(0.05)
+    )
+    return retrying(condition)
 
 
-def https_flags(cluster):
-    server = min(Path(cluster.tls.ca_file).parent.glob("broker*.crt"))
-    return [f"--https-certificate-file={server}", f"--https-key-file={server.with_suffix('.key')}"]
+class Service:
+    """The application of a guide that has a set-up, a server, some requests and their output."""
+
+    def __init__(self, guide, home, stack):
+        self._setup, self._server, self._requests, self._output = blocks(guide)
+        self._stack, self.home, self.port = stack, home, reserve_port()
+        self.typist = Typist(home)
+        (home / "examples").symlink_to(ROOT / "examples")
+        stack.callback(self.typist.shell, ".venv/bin/streamctl dev stop")
+        for line in self._setup.commands():
+            self.typist.shell(line)
+
+    def start(self, line):
+        """Start a command, whose output goes to the file `log` of the process that is returned."""
+        line = line.replace(".venv/bin/", f"{Path(sys.executable).parent}/").replace("8000", str(self.port))
+        log = self.home / f"log-{len(list(self.home.glob('log-*')))}"
+        with log.open("w") as output:
+            options = {"stdout": output, "stderr": output, "start_new_session": True}
+            process = subprocess.Popen(
+                shlex.split(line), cwd=self.home, env=self.typist.environment(), **options
+            )
+        process.log = log
+        self._stack.callback(_end, process)
+        return process
+
+    def serve(self, ready, workers=2):
+        """Start the guide's server, and wait until each worker has logged a line that matches `ready`."""
+        server = self.start(self._server.text.replace("--workers 2", f"--workers {workers}"))
+        until(lambda: server.poll() is not None or len(re.findall(ready, server.log.read_text())) >= workers)
+        return server
+
+    def follow_guide(self):
+        commands = [line.replace(":8000", f":{self.port}") for line in self._requests.commands()]
+        printed = "".join(self.typist.shell(f"export no_proxy=127.0.0.1; {each}") for each in commands)
+        assert printed == self._output.text
+
+    def ask(self, method, path):
+        """Return the answer in a list, which is empty if the request has failed."""
+        request = Request(f"http://127.0.0.1:{self.port}{path}", method=method)
+        with (
+            suppress(OSError, HTTPException, ValueError),
+            build_opener(ProxyHandler({})).open(request, timeout=TIMEOUT_S) as response,
+        ):
+            return [json.load(response)]
+        return []
+
+    @contextmanager
+    def under_load(self, path_of):
+        """Post to `path_of(number)` during the block, and yield the `Load`."""
+        load, ended = Load(), Event()
+
+        def post():
+            for number in count(1):
+                load.sent = number
+                for answer in self.ask("POST", path_of(number)):
+                    load.answers[number] = answer
+                if ended.wait(0.02):
+                    return
+
+        with ThreadPoolExecutor(1) as thread:
+            posting = thread.submit(post)
+            try:
+                yield load
+            finally:
+                ended.set()
+                posting.result()
 
 
-class Service(NamedTuple):
-    url: str
-    log: Path
-    ca_file: Path
+class Load:
+    def __init__(self):
+        self.sent, self.answers = 0, {}
 
-    def call(self, credentials, method, path, body=None, headers=None):
-        """Return the status and the body."""
-        context = ssl.create_default_context(cafile=self.ca_file)
-        sent = ({"Authorization": authorization(credentials)} if credentials else {}) | (headers or {})
-        address = urlsplit(self.url).netloc
-        with closing(http.client.HTTPSConnection(address, context=context, timeout=DEADLINE_S)) as connection:
-            connection.request(method, path, body and json.dumps(body), sent)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-
-    def audited(self, **fields):
-        lines = [each for each in self.log.read_text().splitlines(keepends=True) if each.endswith("}\n")]
-        events = (json.loads(each).get("audit", {}) for each in lines)
-        return [each for each in events if fields.items() <= each.items()]
+    def go_on(self):
+        """Wait until some more requests are answered."""
+        wanted = len(self.answers) + 10
+        until(lambda: len(self.answers) >= wanted)
 
 
 @contextmanager
-def running_service(cluster, folder, *arguments, identity=None):
-    """`identity` has the flags with which it connects to the cluster. By default it is the super user."""
-    command = [sys.executable, "-m", "streamctl", *arguments, "-b", cluster.bootstrap]
-    command += identity or admin_flags(cluster)
-    log = folder / f"{arguments[0]}.log"
-    environment = os.environ | {"XDG_CONFIG_HOME": str(folder), "XDG_STATE_HOME": str(folder)}
-    with (
-        log.open("w") as errors,
-        subprocess.Popen(
-            command, env=environment, stdout=subprocess.PIPE, stderr=errors, text=True
-        ) as process,
-    ):
-        try:
-            url = process.stdout.readline().strip()
-            assert url, log.read_text()
-            yield Service(url, log, cluster.tls.ca_file)
-        finally:
-            process.terminate()
+def service_of(guide, home):
+    with ExitStack() as stack:
+        yield Service(guide, home, stack)
 
 
-def running_registry(cluster, folder, *arguments, **options):
-    own = ("registry", "run", "--login", "--listen=localhost:0", *https_flags(cluster))
-    return running_service(cluster, folder, *own, *arguments, **options)
+def kill_a_worker(process, command=""):
+    """Kill one child of a server, whose command line contains `command`."""
+    children = psutil.Process(process.pid).children
+    until(lambda: [each for each in children() if command in " ".join(each.cmdline())])[0].kill()
+
+
+def stop_as_systemd(*processes):
+    for each in processes:
+        terminate_all(each.pid)
+    for each in processes:
+        assert each.wait(TIMEOUT_S) == 0, each.log.read_text()
+
+
+def _end(process):
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+    print(process.log.read_text()[-3_000:])
