@@ -270,6 +270,7 @@ _CONNECTOR: Shape = {
     "lag": "number?",
     "definition": {"<setting>": "any"},
     "tasks": [_CONNECTOR_TASK],
+    "notices": [{"subject": "text", "text": "text", "since_ms": "number"}],
 }
 _CONNECTOR_SETTING: Shape = dict.fromkeys(("setting", "type", "default", "help"), "text")
 
@@ -293,7 +294,7 @@ _CONNECT_SHAPES: dict[str, Shape] = {
     "connect offsets": [{"part": "text", "offset": "any"}],
     **{
         f"connect {verb}": _CONNECTOR_CHANGE
-        for verb in ("apply", "pause", "resume", "stop", "restart", "delete")
+        for verb in ("apply", "pause", "resume", "stop", "restart", "dismiss", "delete")
     },
 }
 _QUEUE: Mapping[str, Shape] = {

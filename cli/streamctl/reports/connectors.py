@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -16,7 +16,7 @@ from streamkeep import Admin, TopicPartition
 from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.offsets import OffsetStore
 from streamkeep.connect.control.operations import TaskView, live_workers, task_views
-from streamkeep.connect.control.state import Entry
+from streamkeep.connect.control.state import Entry, Notice
 from streamkeep.connect.tasks.checkpoints import Checkpoints
 from streamkeep.connect.tasks.sink_consumer import metadata_of
 from streamkeep_common.errors import UnknownGroupError
@@ -30,6 +30,11 @@ class ConnectorStatus:
 
     entry: Entry
     tasks: Sequence[TaskView]
+    notices: Mapping[str, Notice] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, log: ControlLog, entry: Entry, live: set[str]) -> ConnectorStatus:
+        return cls(entry, task_views(log, entry, live), log.state.open_notices(entry.id))
 
     @property
     def name(self) -> str:
@@ -80,20 +85,24 @@ class ConnectorStatus:
                 {"task": number, "worker": worker, "pid": pid} | msgspec.structs.asdict(status)
                 for number, worker, pid, status in self.tasks
             ],
+            "notices": [
+                {"subject": subject, "text": each.text, "since_ms": each.since_ms}
+                for subject, each in self.notices.items()
+            ],
         }
 
 
 async def list_connectors(cluster: Cluster) -> list[ConnectorStatus]:
     async with open_control(cluster.client) as log:
         live = await live_workers(log)
-        return [ConnectorStatus(entry, task_views(log, entry, live)) for entry in log.state.entries()]
+        return [ConnectorStatus.of(log, entry, live) for entry in log.state.entries()]
 
 
 async def connector_status(cluster: Cluster, name: str) -> ConnectorStatus:
     """Return a connector's status. Raises CommandError if it does not exist."""
     async with open_control(cluster.client) as log:
         entry = find_connector(log, name)
-        return ConnectorStatus(entry, task_views(log, entry, await live_workers(log)))
+        return ConnectorStatus.of(log, entry, await live_workers(log))
 
 
 async def connector_offsets(cluster: Cluster, name: str) -> dict[str, object]:

@@ -105,6 +105,8 @@ def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
     if connector.rejected:
         letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
         yield Notice("connector", connector.name, f"{letters} in this run, in topic {topic}")
+    for each in connector.notices.values():
+        yield Notice("connector", connector.name, each.text)
 
 
 def of_queue(info: QueueInfo) -> Iterator[Problem]:

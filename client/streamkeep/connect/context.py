@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from streamkeep.connect.notices import Notices
 from streamkeep.connect.policy import UNRESTRICTED, Policy
 
 if TYPE_CHECKING:
     from streamkeep.client import Client
+    from streamkeep.connect.settings.transforms import Transform
 
 
 @dataclass(kw_only=True)
@@ -55,3 +57,8 @@ class Context:
 
     Errors, statuses and `logging` output are redacted automatically.
     """
+    notices: Notices = field(default_factory=Notices)
+    """Warnings that stay in the connector's status, even across restarts: `await notices.post(subject, text)`
+    adds one, and `await notices.withdraw(subject)` removes it. During `check`, they are only logged."""
+    transforms: Sequence[Transform] = ()
+    """The connector's transforms. The runtime applies them."""

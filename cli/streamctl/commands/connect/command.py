@@ -231,10 +231,10 @@ def list_connectors(invocation: Invocation, /, *, watch_s: float | None) -> None
 @pass_invocation
 @_connectors()
 def status(invocation: Invocation, /, *, target: str, trace: bool, watch_s: float | None) -> None:
-    """Show a connector's tasks, with their progress and errors.
+    """Show a connector's tasks, with their progress and errors, and its notices.
 
     The exit code is 10 if any task is retrying, stalled, unassigned or refused (stopped by a permanent
-    error).
+    error). Notices do not change it.
     """
     from streamctl.commands.connect import control, views
 
@@ -319,6 +319,28 @@ def restart(invocation: Invocation, /, *, target: str) -> None:
     from streamctl.commands.connect import control
 
     control.restart(invocation, control.name_of(target))
+
+
+@connect.command()
+@name_argument
+@click.argument("subjects", metavar="[NOTICE]...", nargs=-1)
+@click.option("--all", "is_all", is_flag=True, help="Dismiss all of the connector's notices.")
+@cluster_options
+@pass_invocation
+@_connectors()
+def dismiss(invocation: Invocation, /, *, target: str, subjects: tuple[str, ...], is_all: bool) -> None:
+    """Hide a connector's notices without making the repairs that they suggest.
+
+    \b
+    streamctl connect dismiss shop public.orders
+
+    `streamctl connect status` shows each notice with its name. A notice returns if its cause occurs again.
+    """
+    from streamctl.commands.connect import control
+
+    if bool(subjects) == is_all:
+        raise click.UsageError("give either the names of notices or --all")
+    control.dismiss_notices(invocation, control.name_of(target), subjects)
 
 
 @connect.command()

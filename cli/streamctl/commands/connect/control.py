@@ -18,7 +18,7 @@ from streamctl.invocation import STALL_TIMEOUT_S, Invocation
 from streamctl.reports.connectors import find_connector
 from streamctl.ui.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
-from streamkeep.connect.control.operations import change, live_workers, register, task_views
+from streamkeep.connect.control.operations import change, dismiss, live_workers, register, task_views
 from streamkeep.connect.control.state import Entry, Wanted
 from streamkeep.connect.control.topics import WORKERS_GROUP, members_of
 from streamkeep.connect.settings.definition import Definition
@@ -76,6 +76,18 @@ def restart(invocation: Invocation, name: str) -> None:
             raise CommandError(f"'{name}' is {entry.wanted}; start it with: streamctl connect resume {name}")
         _report_outcome(invocation, await change(log, entry, entry.wanted), "restarting")
         await _is_served(log, entry)
+
+    with_control(invocation, work)
+
+
+def dismiss_notices(invocation: Invocation, name: str, subjects: Sequence[str]) -> None:
+    """Dismiss the given notices, or all of the connector's if none is given."""
+
+    async def work(log: ControlLog) -> None:
+        entry = find_connector(log, name)
+        chosen = subjects or list(log.state.open_notices(entry.id))
+        await dismiss(log, entry, chosen)
+        _report_outcome(invocation, entry, "dismissed" if chosen else "unchanged")
 
     with_control(invocation, work)
 

@@ -12,11 +12,12 @@ from streamctl.connection import ask
 from streamctl.contexts.security import security_of
 from streamctl.contexts.target import find_target
 from streamctl.errors import CommandError
+from streamctl.escaping import escape_line
 from streamctl.invocation import Invocation
 from streamctl.ui import interrupts
 from streamctl.ui.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
-from streamkeep.connect.control.state import Status
+from streamkeep.connect.control.state import Notice, Status
 from streamkeep.connect.control.topics import topic_exists
 from streamkeep.connect.policy import Policy
 from streamkeep.connect.settings.definition import Definition
@@ -54,15 +55,24 @@ def run(invocation: Invocation, definition: Definition, *, once: bool, metrics_a
     async def work() -> list[Status]:
         async with connection.client() as client, open_control(client) as log:
             standalone = Standalone(log, connection, definition, once=once)
+            earlier = _notices(log, definition)
             try:
                 await standalone.run()
             finally:
+                for notice in _notices(log, definition):
+                    if notice in earlier:  # This run has logged the others.
+                        note(f"Notice: {escape_line(notice.text)}")
                 _summarize(invocation, definition.name, standalone.statuses())
             return standalone.statuses()
 
     for status in interrupts.run(_with_metrics(work, connection, metrics_address)):
         if status.state == "refused":
             raise CommandError(status.traceback if invocation.debug else status.error)
+
+
+def _notices(log: ControlLog, definition: Definition) -> list[Notice]:
+    entry = log.state.entry(definition.name)
+    return list(log.state.open_notices(entry.id).values()) if entry else []
 
 
 def worker(

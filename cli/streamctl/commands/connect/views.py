@@ -25,8 +25,9 @@ from streamctl.reports.connectors import (
     tasks_table,
 )
 from streamctl.reports.table import Table
+from streamctl.text import counted
 from streamctl.ui.help_text import HelpFormatter
-from streamctl.ui.output import emit, wrapped
+from streamctl.ui.output import emit, note, wrapped
 from streamctl.watch import query_and_show
 from streamkeep.connect import Refused
 from streamkeep.connect.control.operations import TaskView
@@ -62,6 +63,10 @@ def connectors(invocation: Invocation, watch_s: float | None) -> None:
     def show(found: list[ConnectorStatus]) -> None:
         data = [each.fields() for each in found]
         emit(invocation, data, connectors_table(found), names=[each.name for each in found])
+        for each in found:
+            if each.notices and not invocation.is_data:
+                count = counted(len(each.notices), "notice")
+                note(f"{each.name} has {count}; see: streamctl connect status {each.name}")
 
     query_and_show(invocation, watch_s, list_connectors, show)
 
@@ -73,6 +78,10 @@ def status(invocation: Invocation, name: str, watch_s: float | None, *, trace: b
         if not invocation.is_data:
             for task in connector.tasks:
                 _print_details(task, task_details(task, now_ms, with_traceback=trace))
+            for subject, notice in connector.notices.items():
+                click.echo(f"\nnotice {escape_line(subject)}\n  {escape_line(notice.text)}")
+            if connector.notices:
+                note(f"To hide a notice without a repair: streamctl connect dismiss {name} NOTICE")
         if watch_s is None and not connector.is_healthy:
             raise click.exceptions.Exit(ExitCode.UNHEALTHY)
 

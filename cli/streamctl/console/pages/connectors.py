@@ -18,14 +18,19 @@ from streamctl.reports.connectors import (
     tasks_table,
 )
 from streamkeep.connect.control.log import open_control
-from streamkeep.connect.control.operations import change
+from streamkeep.connect.control.operations import change, dismiss
 from streamkeep.connect.control.state import Wanted
 from streamkeep.connect.control.topics import CONTROL_TOPIC, WORKERS_GROUP, members_of
 from streamkeep.connect.errors import Refused
 
 section = Section("Connectors", "/connectors", "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0zM12 18v3")
 
-_OUTCOMES = {"pause": "Pausing", "resume": "Resuming", "restart": "Restarting"}
+_OUTCOMES = {
+    "pause": "Pausing",
+    "resume": "Resuming",
+    "restart": "Restarting",
+    "dismiss": "Dismissed a notice of",
+}
 
 
 @section.page("/connectors", "connectors.html")
@@ -45,6 +50,7 @@ async def connectors(visit: Visit) -> Values:
             for each in found
             if not each.is_healthy
         ],
+        "notices": [(each.name, _url(each.name), it.text) for each in found for it in each.notices.values()],
         "connectors": visit.listing(
             Grid(table.columns, rows, ("CONNECTOR", "WANTED", "REJECTED", "RECORDS THIS RUN"))
         ),
@@ -74,7 +80,9 @@ async def control(visit: Visit) -> Done:
         if verb == "restart" and entry.wanted != "running":
             raise CommandError(f"'{name}' is {entry.wanted}, so it cannot be restarted")
         try:
-            if verb == "restart" or entry.wanted != wanted:
+            if verb == "dismiss":
+                await dismiss(log, entry, [visit.required("notice")])
+            elif verb == "restart" or entry.wanted != wanted:
                 await change(log, entry, wanted)
         except Refused as error:
             raise CommandError(str(error)) from error

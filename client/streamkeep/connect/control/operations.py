@@ -3,12 +3,13 @@ to be running."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from streamkeep.connect.control.log import ControlLog
-from streamkeep.connect.control.state import Entry, Report, Status, TaskId, Wanted
+from streamkeep.connect.control.state import Entry, Report, Status, TaskId, Wanted, subject_key
 from streamkeep.connect.control.topics import (
     STANDALONE_GROUP,
     WORKERS_GROUP,
@@ -75,7 +76,20 @@ async def mark_cleaned(log: ControlLog, connector_id: str) -> None:
     reports: dict[str, Any] = {
         t.key("status"): None for t in log.state.reports if t.connector_id == connector_id
     }
-    await log.write({f"cleaned/{connector_id}": True} | reports)
+    messages = [subject_key("notice", connector_id, each) for each in log.state.notices[connector_id]]
+    messages += [subject_key("recopy", connector_id, each) for each in log.state.copy_requests[connector_id]]
+    await log.write({f"cleaned/{connector_id}": True} | reports | dict.fromkeys(messages))
+
+
+async def dismiss(log: ControlLog, entry: Entry, subjects: Iterable[str]) -> None:
+    """Hide these notices of the connector. Raises Refused, and hides none, if one does not exist."""
+    notices, changes = log.state.notices[entry.id], dict[str, object]()
+    for subject in subjects:
+        if subject not in notices:
+            known = ", ".join(log.state.open_notices(entry.id)) or "none"
+            raise Refused(f"'{entry.definition.name}' has no notice '{subject}'; it has {known}")
+        changes[subject_key("notice", entry.id, subject)] = replace(notices[subject], is_dismissed=True)
+    await log.write(changes)
 
 
 async def live_workers(log: ControlLog) -> set[str]:

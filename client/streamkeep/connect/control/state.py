@@ -4,13 +4,17 @@ connector/<name>    Entry       written by `streamctl connect` only
 task/<id>/<n>       Assignment  written by the leading worker
 status/<id>/<n>     Report      written by the task's worker
 cleaned/<id>        true        written once the connector's offsets and external state are deleted
+notice/<id>/<name>  Notice      written by a task, and by `streamctl connect dismiss`
+recopy/<id>/<name>  CopyRequest written by `streamctl connect recopy`, and deleted by the task
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import Any, Literal, NamedTuple, TypeAlias
+from urllib.parse import quote, unquote
 
 import msgspec
 from msgspec import Struct
@@ -118,12 +122,33 @@ class Report(Struct, frozen=True, kw_only=True):
     """Whether the worker has stopped the task, so that the task can be assigned to another worker."""
 
 
+class Notice(Struct, frozen=True):
+    """A connector's warning. A dismissed one is kept, so that a restarted task does not post it again."""
+
+    text: str
+    since_ms: int
+    is_dismissed: bool = False
+
+
+class CopyRequest(Struct, frozen=True):
+    """The user's request to copy one table again."""
+
+    deletes_uncertain: bool = False
+    """Whether to delete the missing rows that may or may not have been in a removed partition."""
+
+
+def subject_key(kind: Literal["notice", "recopy"], connector_id: str, subject: str) -> str:
+    return f"{kind}/{connector_id}/{quote(subject, safe='')}"
+
+
 class ControlState:
     """The connectors, task assignments and task reports that result from replaying the control topic."""
 
     def __init__(self) -> None:
         self.assignments: dict[TaskId, Assignment] = {}
         self.reports: dict[TaskId, Report] = {}
+        self.notices: defaultdict[str, dict[str, Notice]] = defaultdict(dict)
+        self.copy_requests: defaultdict[str, dict[str, CopyRequest]] = defaultdict(dict)
         self._entries: dict[str, Entry] = {}
         self._cleaned: dict[str, bool] = {}
 
@@ -139,6 +164,15 @@ class ControlState:
                 _put(self.reports, TaskId(connector_id, int(number)), value, Report)
             case ["cleaned", connector_id]:
                 _put(self._cleaned, connector_id, value, bool)
+            case ["notice", connector_id, subject]:
+                _put(self.notices[connector_id], unquote(subject), value, Notice)
+            case ["recopy", connector_id, topic]:
+                _put(self.copy_requests[connector_id], unquote(topic), value, CopyRequest)
+
+    def open_notices(self, connector_id: str) -> dict[str, Notice]:
+        """Return the connector's notices that have not been dismissed, by subject."""
+        notices = sorted(self.notices[connector_id].items())
+        return {subject: each for subject, each in notices if not each.is_dismissed}
 
     def entry(self, name: str) -> Entry | None:
         """Return the connector with this name, or None if it does not exist or has been deleted."""

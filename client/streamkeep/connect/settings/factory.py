@@ -77,6 +77,7 @@ class Factory:
                     self.secrets.add(secret)
         connector: Any = build(self.kind, resolved, from_text=(n for n in given if has_reference(given[n])))
         context.routed, context.dead_letters = self.routed, self.definition.dead_letters
+        context.transforms = self.transforms
         if all(type(each) in BUILT_IN.values() for each in self.transforms):
             context.topics, context.topic_pattern = self.definition.topics, self.definition.topic_pattern
         object.__setattr__(connector, "context", context)  # The dataclass may be frozen.

@@ -10,8 +10,10 @@ from weakref import WeakSet
 
 from streamkeep.client import Client
 from streamkeep.connect.context import Context
+from streamkeep.connect.control.messages import Messages
 from streamkeep.connect.control.offsets import OffsetStore
 from streamkeep.connect.errors import Refused, Rejected, Unavailable
+from streamkeep.connect.notices import Notices
 from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.factory import Factory
@@ -56,7 +58,9 @@ class Runtime:
     must be started through `spawn`, so that crash tests can stop them at any `await`.
     """
 
-    def __init__(self, client: Client, job: Job, spawn: Spawn = start_task) -> None:
+    def __init__(
+        self, client: Client, job: Job, spawn: Spawn = start_task, *, is_check: bool = False
+    ) -> None:
         self.client = client
         self.job = job
         self.definition = job.definition
@@ -65,6 +69,8 @@ class Runtime:
         self.failure: BaseException | None = None
         """The first error on which the task gave up."""
         self._secrets = Secrets(job.policy)
+        store = None if is_check else Messages(client, job.id)
+        self._notices = Notices(job.definition.name, store, self._secrets.redact)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._spawn(_without_exit(work))
@@ -83,6 +89,7 @@ class Runtime:
             once=job.once,
             policy=job.policy,
             redact=redact,
+            notices=self._notices,
         )
 
     async def retry(self, progress: Progress, attempt: Callable[[], Awaitable[None]]) -> None:

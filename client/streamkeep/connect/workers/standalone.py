@@ -125,7 +125,9 @@ def check_runtime(log: ControlLog, definition: Definition) -> Runtime:
     """Return a Runtime for validating `definition` without running the connector."""
     # Reuse an existing connector's id, so that validation recognizes the external resources that it created.
     entry = log.state.entry(definition.name)
-    return Runtime(log.client, Job(id=entry.id if entry else new_id(log), definition=definition))
+    return Runtime(
+        log.client, Job(id=entry.id if entry else new_id(log), definition=definition), is_check=True
+    )
 
 
 async def clean_up(log: ControlLog, entry: Entry, definition: Definition | None) -> None:
