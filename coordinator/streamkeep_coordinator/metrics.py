@@ -100,6 +100,10 @@ class CoordinatorMetrics:
                     "Partitions whose replicas are being moved.",
                     lambda: counter.of(image()).reassigning,
                 ),
+                "deletion_held_partitions": (
+                    "Partitions whose retention is suspended since a restore, a recovery or a rebuild.",
+                    lambda: counter.of(image()).held,
+                ),
             }
         )
 

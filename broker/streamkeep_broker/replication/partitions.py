@@ -44,9 +44,9 @@ from streamkeep_common.errors import (
     UnknownSettingError,
     UnknownTopicError,
 )
+from streamkeep_common.holds import settings_in_force, stops_compaction
 from streamkeep_common.image import ClusterImage, ImageDelta, PartitionImage, TopicImage, difference
 from streamkeep_common.seams import Clock
-from streamkeep_common.settings import TopicSettings
 from streamkeep_common.tasks import call_soon_watched
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
 
@@ -273,6 +273,7 @@ class Partitions:
         self._new_directories.discard(key)
         partition = self._partitions[key] = self._make_partition(hosted.log)
         partition.is_internal = topic.internal
+        partition.log.is_compaction_held = stops_compaction(topic.hold)
         if hosted.is_lost:
             self._reports.damaged(partition, Damage.LOST)
         elif hosted.log.defects:
@@ -316,13 +317,14 @@ class Partitions:
 
     def _change_settings(self, topic: TopicImage) -> None:
         try:
-            settings = TopicSettings.of(topic.settings)
+            settings = settings_in_force(topic)
         except (UnknownSettingError, InvalidSettingError) as error:
             _logger.error("ignoring invalid settings for topic %s: %s", topic.name, error)
             return
         for image in topic.partitions:
             partition = self._partitions.get(_key(image))
             if partition is not None:
+                partition.log.is_compaction_held = stops_compaction(topic.hold)
                 partition.change_settings(settings)
                 self._update_tier(partition)
 

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import StorageFailedError
+from streamkeep_common.holds import settings_in_force
 from streamkeep_common.image import PartitionImage, TopicImage
-from streamkeep_common.settings import TopicSettings
 
 _logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ class ReplicaLogs:
         `is_new_directory` means that the coordinator has just assigned the directory and expects it to be
         empty.
         """
-        settings = TopicSettings.of(topic.settings)
+        settings = settings_in_force(topic)
         directory_id = image.directory_of(self._broker_id)
         assert directory_id is not None
         log = self._logs.get(image.topic_id, image.partition)

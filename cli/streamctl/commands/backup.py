@@ -128,6 +128,7 @@ def verify(
             url, tier_options, tier_credentials, partial(verify_backup, name=name, progress=progress)
         )
     _show_objects(invocation, result)
+    _warn(result.backup.warnings)
     for problem in result.problems:
         note(problem)
     if result.problems:
@@ -233,7 +234,7 @@ def restore(
     report = ask(
         invocation, partial(run, name=name, at_ms=None if at is None else _time_ms(at), dry_run=True)
     )
-    _show_plan(report)
+    _show_plan(report, options["skip"])
     if report.topics and not dry_run:
         confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
         shown = set(report.details)
@@ -250,7 +251,7 @@ def restore(
 
 @backup.command("apply-retention")
 @click.argument("topics", metavar="[TOPIC]...", nargs=-1)
-@click.option("--keep", is_flag=True, help="Keep their records for good instead, and end the notice.")
+@click.option("--keep", is_flag=True, help="Give them no limits on age and size instead.")
 @dry_run_option
 @yes_option
 @cluster_options
@@ -258,12 +259,15 @@ def restore(
 def apply_retention(
     invocation: Invocation, /, *, topics: tuple[str, ...], keep: bool, dry_run: bool, yes: bool
 ) -> None:
-    """Give all restored topics, or each TOPIC, the retention that they had in their backup.
+    """End the hold on deletion of all topics, or each TOPIC, after showing what they will delete.
 
-    A restore suspends it, because it goes by the age of the records and may delete most of them at once.
+    A restore, a forced recovery or a rebuild begins the hold. Restored topics get the limits that they had in
+    their backup, unless they have been given others. After a recovery or a rebuild, correct the topics'
+    settings and the cluster's defaults first. Mirrors follow their source, and are left out unless named.
     """
     from streamctl.connection import ask
     from streamkeep.backup import apply_retention as apply
+    from streamkeep.backup import preview_retention
 
     limits = ask(invocation, lambda it: apply(it.client, topics, dry_run=True))
     rows = [(name, int(each["retention_ms"]), int(each["retention_bytes"])) for name, each in limits.items()]
@@ -272,20 +276,31 @@ def apply_retention(
     what = f"the retention of {counted(len(limits), 'topic')}"
     if not limits:
         note("no topic's retention is suspended")
-    elif dry_run:
+        return
+    deletions = ask(invocation, lambda it: preview_retention(it.client, list(limits), keep=keep))
+    note_findings(deletions)
+    if not deletions and not keep:
+        note("no record is beyond these limits yet")
+    if dry_run:
         note(f"would {'give up' if keep else 'apply'} {what}")
     else:
         if not keep:
             confirm_change(invocation, f"Apply {what}, which deletes older records?", yes=yes)
+        elif deletions:
+            confirm_change(invocation, f"Give up {what}, and resume compaction?", yes=yes)
         ask(invocation, lambda it: apply(it.client, list(limits), keep=keep))
         note(f"{'gave up' if keep else 'applied'} {what}")
 
 
-def _show_plan(report: RestoreReport) -> None:
+def _show_plan(report: RestoreReport, skip: int) -> None:
     if report.topics:
         topics, groups = counted(len(report.topics), "topic"), counted(len(report.groups), "group")
         access = f"{counted(report.acls, 'ACL')} and {counted(report.quotas, 'quota')}"
         note(f"backup {report.backup.name}: {topics}, {groups}, {access} to restore")
+        note(
+            f"new records begin {skip:,} offsets after the restored ones; if this backup was restored "
+            "before, pass a larger --skip, or they reuse the offsets of those that were written then"
+        )
     note_findings(report.details)
 
 

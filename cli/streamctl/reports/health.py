@@ -18,9 +18,11 @@ from streamctl.reports.unseen import unseen_problems
 from streamctl.reports.workloads import workload_problems
 from streamctl.text import counted, size_text
 from streamkeep import StreamkeepError, TopicPartition
-from streamkeep_common.mirroring import is_being_restored
+from streamkeep_common.holds import hold_of
+from streamkeep_common.mirroring import MIRROR_STATES, is_being_restored
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirReplica, LogDirState
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, HOLD_RECOVERY, HOLD_RESTORE
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE, DescribeQuorumResponse, MemberStatus
 
 if TYPE_CHECKING:
@@ -28,6 +30,24 @@ if TYPE_CHECKING:
     from streamkeep.admin.tier_status import TierStatus
 
 LOGS_NAMED = 10
+
+_HOLDS = {
+    HOLD_RESTORE: ("a restore", ""),
+    HOLD_RECOVERY: (
+        "a forced recovery",
+        "their settings and the defaults may be outdated; check them, then ",
+    ),
+    HOLD_REBUILD: (
+        "a rebuild",
+        "it lost all settings, defaults, users, ACLs and quotas; set them again, then ",
+    ),
+}
+"""What began a hold on deletion, and what to do before ending it."""
+
+_LOGS_LOST = (
+    "; no awaited broker is down, so if this lasts, their logs are lost or damaged: prefer a failover to a "
+    "mirror, or a backup, to an unclean election"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +138,8 @@ def problems(found: ClusterState) -> list[Problem]:
     ]
     tier = () if found.tier is None else tier_problems(found.tier)
     servers = [*_of_quorum(found.quorum), *_of_brokers(found), *found.unseen]
-    return [*servers, *_of_partitions(found.topics), *tier, *placement, *_of_restores(found.topics)]
+    restores = [*_of_restores(found.topics), *_of_holds(found.topics)]
+    return [*servers, *_of_partitions(found), *tier, *placement, *restores]
 
 
 def _of_quorum(quorum: DescribeQuorumResponse) -> Iterator[Problem]:
@@ -196,22 +217,29 @@ def _of_restores(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
             f"has not finished, and its topics can be neither read nor written ({names}); if it was "
             "interrupted, run `streamctl backup restore` again",
         )
-    if restored := [each for each in topics if each.mirror.HasField("held_retention")]:
-        from streamkeep.backup.plans import held_limits
-
-        if held := [each.name for each in restored if held_limits(each)]:
-            yield Notice(
-                "restore",
-                "retention",
-                f"is suspended since a restore, so these topics keep every record ({_listed(held)}): run "
-                "`streamctl backup apply-retention`",
-            )
 
 
-def _of_partitions(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
-    for topic in topics:
+def _of_holds(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
+    held: dict[tuple[str, str], list[str]] = {}
+    for each in topics:
+        if cause := hold_of(each).cause:
+            event, first = _HOLDS.get(cause, _HOLDS[HOLD_RECOVERY])
+            step = f"{first}run `streamctl backup apply-retention`"
+            if each.mirror.state in MIRROR_STATES:
+                step = "they are mirrors, so run `streamctl backup apply-retention` in their source"
+            held.setdefault((event, step), []).append(each.name)
+    for (event, step), names in held.items():
+        text = f"is suspended since {event}, so these topics keep every record ({_listed(names)}): {step}"
+        yield Notice("restore", "retention", text)
+
+
+def _of_partitions(found: ClusterState) -> Iterator[Problem]:
+    running = {each.broker_id for each in found.brokers if not each.fenced}
+    for topic in found.topics:
         required_isr = required_isr_of(topic)
         for each in topic.partitions:
-            state = partition_state(each, required_isr)
+            state, awaited = partition_state(each, required_isr), each.elr or each.last_members
+            if not each.leader and awaited and running.issuperset(awaited):
+                state += _LOGS_LOST
             if state != "ok" and not state.startswith(("adds", "removes")):
                 yield Problem("partition", f"{topic.name}:{each.partition}", state)

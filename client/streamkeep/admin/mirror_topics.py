@@ -28,7 +28,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     PartitionCount,
     TopicOutcome,
 )
-from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
+from streamkeep_proto.v1.metadata_pb2 import DeletionHold, MirrorRecord
 
 
 async def alter_mirrors(
@@ -68,12 +68,20 @@ async def create_mirror(client: Client, topic: NewTopic) -> TopicOutcome:
 
 
 async def alter_mirror_settings(
-    client: Client, name: str, version: int, settings: Mapping[str, str], unset: Iterable[str] = ()
+    client: Client,
+    name: str,
+    version: int,
+    settings: Mapping[str, str],
+    unset: Iterable[str] = (),
+    *,
+    hold: DeletionHold | None = None,
 ) -> TopicOutcome:
     """Set and unset settings of a mirror topic. Raises StaleMirrorVersionError unless the topic's mirror
-    metadata is still at `version`.
+    metadata is still at `version`. `hold` replaces its hold on deletion, and an empty one ends it.
     """
-    change = AlterTopicSettings(name=name, set=settings, unset=unset, mirror_version=version)
+    change = AlterTopicSettings(
+        name=name, set=settings, unset=unset, mirror_version=version, deletion_hold=hold
+    )
     return await _change_topic(
         client, methods.ALTER_TOPIC_SETTINGS, AlterTopicSettingsRequest(topics=[change])
     )

@@ -4,7 +4,7 @@ from streamkeep.backup.archive import Archive
 from streamkeep.backup.creating import create_backup
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, RestoreReport, Verification
 from streamkeep.backup.restoring import restore_backup
-from streamkeep.backup.retention import apply_retention
+from streamkeep.backup.retention import apply_retention, preview_retention
 from streamkeep.backup.verifying import copy_backup, verify_backup
 from streamkeep_common.seams.buckets.opening import open_bucket
 
@@ -19,6 +19,7 @@ __all__ = [
     "copy_backup",
     "create_backup",
     "open_bucket",
+    "preview_retention",
     "restore_backup",
     "verify_backup",
 ]

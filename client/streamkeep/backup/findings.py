@@ -59,6 +59,18 @@ RETENTION_HELD: Final = Kind(
     "{topics} get retention_ms=-1 and retention_bytes=-1, so that no restored record is deleted; to apply "
     "their retention again, run `{command}`",
 )
+TOO_OLD: Final = Kind(
+    "deletes-by-age", _WARNING, "retention_ms deletes up to {count} records of {topic}: {ranges}"
+)
+TOO_LARGE: Final = Kind(
+    "deletes-by-size",
+    _WARNING,
+    "retention_bytes deletes up to {excess} bytes of the oldest records of {topic}",
+)
+COMPACTION_RESUMES: Final = Kind(
+    "compaction-resumes", _WARNING, "compaction deletes all but the latest record of each key in {topics}"
+)
+DELETION_UNKNOWN: Final = Kind("deletion-unknown", _WARNING, "it is unknown what {topics} will delete: {why}")
 SETTING_LEFT: Final = Kind(
     "setting-not-restored", _NOTICE, "{topics} get this cluster's default for {item}, instead of {value}"
 )

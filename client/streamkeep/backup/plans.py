@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final
 
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
+from streamkeep.mirror.planning import settings_in
 from streamkeep_common.findings import Finding, listed
+from streamkeep_common.holds import hold_of
 from streamkeep_common.mirroring import LOCAL_SETTINGS, RESTORE_LINK_PREFIX, is_being_restored
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
 from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings
-from streamkeep_common.topics import check_topic_name
+from streamkeep_common.topics import KEEP_EVERYTHING, SCHEMAS_TOPIC, check_topic_name
 from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -22,8 +23,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     HeldRetention,
 )
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
-
-NO_RETENTION: Final = {"retention_ms": "-1", "retention_bytes": "-1"}
 
 
 def link_name(backup: BackupInfo, *, latest: bool) -> str:
@@ -68,6 +67,10 @@ def may_be_replaced(topic: TopicInfo, link: str) -> bool:
 
 def taken_error(taken: Collection[TopicInfo]) -> BackupError:
     advice = "Nothing was changed. Delete them, choose others with --topic, or give one a new name with --as."
+    if any(each.name == SCHEMAS_TOPIC for each in taken):
+        advice += (
+            f" Without the backup's {SCHEMAS_TOPIC}, its records' ids name this cluster's other schemas."
+        )
     for other in (each.mirror for each in taken if is_being_restored(each.mirror)):
         advice = f"Repeat the unfinished {other.link} with its backup and options, or delete its topics."
     names = listed(each.name for each in taken)
@@ -87,10 +90,10 @@ def limits_of(held: HeldRetention) -> dict[str, str]:
 
 
 def held_limits(topic: TopicInfo) -> dict[str, str]:
-    """Return the settings that a restore has suspended, unless somebody has set a limit since."""
-    is_unlimited = NO_RETENTION.items() <= {each.name: each.value for each in topic.settings}.items()
-    is_held = topic.mirror.HasField("held_retention") and topic.mirror.state == TOPIC_WRITABLE
-    return limits_of(topic.mirror.held_retention) if is_held and is_unlimited else {}
+    """Return the limits that a restore has replaced with -1, except for those that have been set since."""
+    hold, values = hold_of(topic), settings_in(topic)
+    limits = limits_of(hold.retention) if hold.HasField("retention") else {}
+    return {name: limit for name, limit in limits.items() if values[name] == KEEP_EVERYTHING[name]}
 
 
 def new_topic(
@@ -103,7 +106,7 @@ def new_topic(
         key: value for key, value in saved.settings.items() if key not in LOCAL_SETTINGS - TIER_SETTINGS
     }
     if held_retention(backup, source) is not None:
-        settings |= NO_RETENTION
+        settings |= KEEP_EVERYTHING
     topic = NewTopic(name=name, partitions=len(point.partitions), settings=settings)
     # A config that stands for a setting is only another spelling of its value, which may differ here.
     topic.kafka_configs.update(

@@ -7,6 +7,7 @@ corrupt or belongs to another cluster. The process must then stop rather than gu
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from copy import deepcopy
 from functools import lru_cache
 from typing import Any, TypeVar
 
@@ -16,6 +17,7 @@ from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
     DEFAULTS_FEATURE_LEVEL,
     GROUPS_FEATURE_LEVEL,
+    HOLD_FEATURE_LEVEL,
     KAFKA_ADMIN_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
     MIRROR_FEATURE_LEVEL,
@@ -27,12 +29,15 @@ from streamkeep_common.image.features import (
 )
 from streamkeep_common.image.model import BrokerImage, ClusterImage, LeaderAndIsr, PartitionImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.settings.topic import COMPACT
+from streamkeep_common.topics import is_internal
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerFencedRecord,
     BrokerRecord,
     BrokerRemovedRecord,
     ClusterRecord,
     CoordinatorDefaultsRecord,
+    DeletionHoldRecord,
     FeatureLevelRecord,
     MetadataRecord,
     MirrorRecord,
@@ -356,6 +361,17 @@ def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
         draft.keep_values(before, edit.defaults)
 
 
+def _deletion_hold(edit: ImageEdit, record: DeletionHoldRecord) -> None:
+    _check_level(edit, HOLD_FEATURE_LEVEL, "a hold on deletion")
+    if record.topic_id:
+        edit.draft(record.topic_id).hold = deepcopy(record.hold) if record.hold.cause else None
+        return
+    for draft in edit.all_drafts():
+        if not (is_internal(draft.name) and draft.overrides.get("cleanup_policy") == COMPACT):
+            draft.hold = deepcopy(draft.hold or record.hold)
+            draft.hold.cause = record.hold.cause
+
+
 def _tier_store(edit: ImageEdit, record: TierStoreRecord) -> None:
     _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
     edit.tier_store = TierStoreRecord()  # a copy, as in `_mirror`
@@ -417,6 +433,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "coordinator_defaults": _coordinator_defaults,
     "cluster_kafka_config": _cluster_kafka_config,
     "mirror": _mirror,
+    "deletion_hold": _deletion_hold,
     "tier_store": _tier_store,
     "tier": _tier,
     "tier_folder": _tier_folder,

@@ -16,7 +16,7 @@ class ImageDelta:
 
     `changed_partitions` holds the new state of each new or changed partition. A new topic appears only
     through its partitions in that list. `changed_settings` holds the ids of existing topics whose settings
-    changed, and `changed_tiers` the new and changed pointers into the bucket.
+    or hold on deletion changed, and `changed_tiers` the new and changed pointers into the bucket.
     """
 
     before: ClusterImage
@@ -49,7 +49,7 @@ def difference(before: ClusterImage, after: ClusterImage) -> ImageDelta:
         changed_settings=tuple(
             key
             for key, topic, known in came_or_changed
-            if known is not None and known.settings != topic.settings
+            if known is not None and (known.settings, known.hold) != (topic.settings, topic.hold)
         ),
         changed_brokers=tuple(key for key in broker_ids if before.brokers.get(key) != after.brokers.get(key)),
         quorum_changed=before.quorum != after.quorum,

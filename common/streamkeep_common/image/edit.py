@@ -27,6 +27,7 @@ class TopicDraft:
     __slots__ = (
         "changed",
         "has_new_defaults",
+        "hold",
         "kafka_configs",
         "mirror",
         "name",
@@ -43,6 +44,7 @@ class TopicDraft:
         self.name = topic.name
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
+        self.hold = topic.hold
         self.overrides = topic.overrides
         self.has_new_defaults = False
         self.kafka_configs = topic.kafka_configs
@@ -86,6 +88,7 @@ class TopicDraft:
         )
         return (was if is_resolved else self.resolved(defaults))._replace(
             partitions=tuple(self.partitions) if self.changed else self.was.partitions,
+            hold=self.hold,
             kafka_configs=self.kafka_configs,
             tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
         )
@@ -137,6 +140,13 @@ class ImageEdit:
                 raise InvalidEditError(f"there is no topic {topic_id.hex()}")
             draft = self._drafts[topic.topic_id] = TopicDraft(topic)
         return draft
+
+    def all_drafts(self) -> list[TopicDraft]:
+        """Return a mutable copy of every topic's metadata."""
+        for topic_id in self._image.topics:
+            if topic_id not in self._removed:
+                self.draft(topic_id)
+        return list(self._drafts.values())
 
     def add_topic(self, topic: TopicImage) -> None:
         """Add a topic. Raises InvalidEditError if its name or id is in use."""
@@ -194,10 +204,7 @@ class ImageEdit:
 
     def set_defaults(self, defaults: Defaults, *, keeps_values: bool = False) -> None:
         """Replace the defaults. With `keeps_values`, each topic gets overrides where it would change."""
-        for topic_id in self._image.topics:
-            if topic_id not in self._removed:
-                self.draft(topic_id)
-        for draft in self._drafts.values():
+        for draft in self.all_drafts():
             draft.has_new_defaults = True
             if keeps_values:
                 draft.keep_values(draft.resolved(self.defaults), defaults)
@@ -271,7 +278,7 @@ class ImageEdit:
             changed_settings=tuple(
                 draft.topic_id
                 for draft in known
-                if draft.was.settings != after.topics[draft.topic_id].settings
+                if draft.was.settings != after.topics[draft.topic_id].settings or draft.was.hold != draft.hold
             ),
             changed_brokers=tuple(self._brokers),
             quorum_changed=before.quorum != after.quorum,

@@ -16,6 +16,7 @@ from streamkeep_common.image.persistent_map import PersistentMap
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRecord,
+    DeletionHold,
     MirrorRecord,
     QuorumRecord,
     TermStart,
@@ -110,7 +111,8 @@ class TopicImage(NamedTuple):
 
     An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has taken part in
     cross-cluster mirroring. `kafka_configs` holds configs as Kafka's clients gave them, and has no effect.
-    `tiers` holds the pointers into the bucket by partition number; do not modify them.
+    `tiers` holds the pointers into the bucket by partition number; do not modify them. `hold` is the topic's
+    hold on deletion, if it has one.
     """
 
     topic_id: bytes
@@ -123,6 +125,7 @@ class TopicImage(NamedTuple):
     kafka_configs: Mapping[str, str] = {}
     tiers: Mapping[int, TierRecord] = {}
     overrides: Mapping[str, str] = {}
+    hold: DeletionHold | None = None
 
     @property
     def is_tiered(self) -> bool:

@@ -15,6 +15,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRemovedRecord,
     ClusterRecord,
     CoordinatorDefaultsRecord,
+    DeletionHoldRecord,
     FeatureLevelRecord,
     MetadataRecord,
     MetadataSnapshot,
@@ -102,6 +103,8 @@ def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(partition=to_partition_record(partition))
     if topic.mirror is not None:
         yield MetadataRecord(mirror=topic.mirror)
+    if topic.hold is not None:
+        yield MetadataRecord(deletion_hold=DeletionHoldRecord(topic_id=topic.topic_id, hold=topic.hold))
     for _, pointer in sorted(topic.tiers.items()):
         yield MetadataRecord(tier=pointer)
 

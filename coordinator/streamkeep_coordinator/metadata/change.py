@@ -20,6 +20,7 @@ from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
+from streamkeep_coordinator.metadata.holds import hold_after_settings, hold_records
 from streamkeep_coordinator.metadata.kafka_configs import (
     check_flush_configs,
     cluster_config_records,
@@ -178,6 +179,7 @@ def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> T
     after = _with_overrides(topic, wanted)._replace(kafka_configs=configs | dict(item.kafka_configs))
     draft.write(
         *_consequences(topic, resolve(after, draft.image.defaults)),
+        *hold_records(draft.image, topic, hold_after_settings(topic, item)),
         *kafka_config_records(
             draft.image, topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted
         ),

@@ -25,6 +25,7 @@ from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
+from streamkeep_coordinator.metadata.holds import hold_records
 from streamkeep_coordinator.metadata.kafka_configs import check_flush_configs, kafka_config_records
 from streamkeep_coordinator.metadata.limits import (
     MAX_NEW_PARTITIONS_PER_REQUEST,
@@ -116,6 +117,7 @@ def create_topic(
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
     records += kafka_config_records(draft.image, topic, new.kafka_configs)
+    records += hold_records(draft.image, topic, new.deletion_hold)
     if new.HasField("mirror"):
         records += [new_mirror(draft.image, topic, count, new.mirror), *separate_producer_ids(draft.image)]
     draft.write(*records, *_new_partitions(draft.image, topic, count, replicas, new.assignments))

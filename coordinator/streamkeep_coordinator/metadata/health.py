@@ -19,6 +19,8 @@ class Health(NamedTuple):
     under_min_isr: int = 0
     """Partitions with too few in-sync replicas to acknowledge writes."""
     reassigning: int = 0
+    held: int = 0
+    """Partitions whose topic has a hold on deletion."""
 
 
 class HealthCounter:
@@ -59,4 +61,5 @@ def health_of(topic: TopicImage) -> Health:
         ),
         under_min_isr=sum(len(each.isr) < each.required_isr(minimum) for each in partitions),
         reassigning=sum(bool(each.adding_replicas or each.removing_replicas) for each in partitions),
+        held=0 if topic.hold is None else len(partitions),
     )

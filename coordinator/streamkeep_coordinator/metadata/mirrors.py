@@ -30,6 +30,7 @@ from streamkeep_common.mirroring import (
 )
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.holds import hold_after_mirroring, hold_records
 from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
 from streamkeep_coordinator.metadata.partition_changes import Change, partition_change_records
 from streamkeep_coordinator.metadata.tier_pointers import cut_pointers
@@ -97,6 +98,7 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
         draft.write(*cut_pointers(topic, change.cuts))
+        draft.write(*hold_records(image, topic, hold_after_mirroring(topic, change)))
     if any(each.state == TOPIC_MIRROR for each in mirrors):
         draft.write(*separate_producer_ids(image))
     response = AlterMirrorsResponse(mirrors=mirrors)

@@ -26,7 +26,10 @@ from streamkeep_common.topics import (
 from streamkeep_coordinator.metadata.internal_topics import INTERNAL_SETTINGS
 from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_REBUILT,
+    HOLD_REBUILD,
     BrokerRecord,
+    DeletionHold,
+    DeletionHoldRecord,
     MetadataRecord,
     MirrorRecord,
     PartitionRecord,
@@ -257,6 +260,9 @@ def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
     tier = {"tier": "on"} if topic.may_be_tiered or (topic.tier is not None and topic.tier.is_on) else {}
     for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING | tier).items():
         yield MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value))
+    if not topic.is_internal:
+        hold = DeletionHold(cause=HOLD_REBUILD)
+        yield MetadataRecord(deletion_hold=DeletionHoldRecord(topic_id=topic_id, hold=hold))
     widest = max(topic.replicas.values(), key=len)
     for number in range(topic.partitions):
         found = topic.replicas.get(number, widest)

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.image.apply import LOST_PRODUCER_IDS
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
 from streamkeep_common.mirroring import first_own_producer_id
 from streamkeep_common.seams import Disk
 from streamkeep_common.tier.names import new_token
@@ -35,6 +35,9 @@ from streamkeep_coordinator.storage.storage import Recovered, Storage
 from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_ADOPTED,
     BUCKET_UNDECIDED,
+    HOLD_RECOVERY,
+    DeletionHold,
+    DeletionHoldRecord,
     FeatureLevelRecord,
     MetadataEntry,
     MetadataRecord,
@@ -67,6 +70,9 @@ class ForcedRecovery:
     """The cluster's bucket after the recovery, if it has one."""
     raises_feature_level: bool = False
     """Whether the recovery raises the feature level, because older brokers would go on using the bucket."""
+    holds_deletion: bool = False
+    """Whether the topics get a hold on deletion. They do if the feature level allows it, because nothing in
+    one log shows that it has the latest settings."""
 
 
 class _Known(NamedTuple):
@@ -105,6 +111,7 @@ def recover_by_force(
         found = storage.examine()
         known = _summarize(identity, found, path)
         planned = _plan(identity, found, known.quorum, address, after_epoch)
+        planned = replace(planned, holds_deletion=known.feature_level >= HOLD_FEATURE_LEVEL)
         if known.store is not None:
             choose(known.store, bucket, cluster_id=identity.cluster_id, token=new_token(rng))
             is_too_low = bucket != BUCKET_ADOPTED and known.feature_level < BUCKET_RECOVERY_FEATURE_LEVEL
@@ -183,7 +190,7 @@ def _entries(
             MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=next_id)),
         ]
         if not entries:  # no broker may see the new epoch without them
-            records += _bucket_records(planned)
+            records += _safeguards(planned)
         data = MetadataEntry(index=index, term=planned.term, time_ms=now_ms, records=records)
         entries.append(
             RaftEntry(index=index, term=planned.term, data=data.SerializeToString(), quorum=quorum)
@@ -191,11 +198,13 @@ def _entries(
     return entries
 
 
-def _bucket_records(planned: ForcedRecovery) -> Iterator[MetadataRecord]:
+def _safeguards(planned: ForcedRecovery) -> Iterator[MetadataRecord]:
     if planned.raises_feature_level:
         yield MetadataRecord(feature_level=FeatureLevelRecord(level=BUCKET_RECOVERY_FEATURE_LEVEL))
     if planned.store is not None:
         yield MetadataRecord(tier_store=planned.store)
+    if planned.holds_deletion:
+        yield MetadataRecord(deletion_hold=DeletionHoldRecord(hold=DeletionHold(cause=HOLD_RECOVERY)))
 
 
 def skip_producer_ids(next_id: int, rng: Random, *, is_final: bool) -> int:

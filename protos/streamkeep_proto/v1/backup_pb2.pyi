@@ -179,10 +179,16 @@ class BackupTopic(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     POINTERS_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    MIN_INSYNC_REPLICAS_FIELD_NUMBER: _builtins.int
     origin_id: _builtins.bytes
     """The id that the topic had in the cluster where it was first created, 16 bytes."""
     generation: _builtins.int
     """As in MirrorRecord."""
+    replication_factor: _builtins.int
+    """The topic's replication factor; 0 = unknown, because an earlier release made the backup."""
+    min_insync_replicas: _builtins.int
+    """Its min_insync_replicas in effect, even if that was a default; 0 = unknown."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The settings that differ from the defaults."""
@@ -203,10 +209,12 @@ class BackupTopic(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         pointers: _abc.Iterable[_metadata_pb2.TierRecord] | None = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        replication_factor: _builtins.int = ...,
+        min_insync_replicas: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "kafka_configs", b"kafka_configs", "origin_id", b"origin_id", "pointers", b"pointers", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "kafka_configs", b"kafka_configs", "min_insync_replicas", b"min_insync_replicas", "origin_id", b"origin_id", "pointers", b"pointers", "replication_factor", b"replication_factor", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -261,6 +261,7 @@ class TopicInfo(_message.Message):
     MIRROR_FIELD_NUMBER: _builtins.int
     IS_TIERED_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    DELETION_HOLD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -289,6 +290,10 @@ class TopicInfo(_message.Message):
     def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Only in DescribeTopics: the configs as Kafka's clients gave them."""
 
+    @_builtins.property
+    def deletion_hold(self) -> _metadata_pb2.DeletionHold:
+        """Only in DescribeTopics: the topic's hold on deletion; absent = none."""
+
     def __init__(
         self,
         *,
@@ -301,10 +306,11 @@ class TopicInfo(_message.Message):
         mirror: _metadata_pb2.MirrorRecord | None = ...,
         is_tiered: _builtins.bool = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        deletion_hold: _metadata_pb2.DeletionHold | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "mirror", b"mirror"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -594,6 +600,7 @@ class NewTopic(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     PREFERS_TIER_FIELD_NUMBER: _builtins.int
+    DELETION_HOLD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """See INVALID_TOPIC_NAME for the naming rules."""
     partitions: _builtins.int
@@ -627,6 +634,10 @@ class NewTopic(_message.Message):
     def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The configs as a Kafka client gave them, to be described back to it. Ignored below feature level 11."""
 
+    @_builtins.property
+    def deletion_hold(self) -> _metadata_pb2.DeletionHold:
+        """The hold that a mirror copies from its source. Ignored below feature level 17."""
+
     def __init__(
         self,
         *,
@@ -639,10 +650,11 @@ class NewTopic(_message.Message):
         assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         prefers_tier: _builtins.bool = ...,
+        deletion_hold: _metadata_pb2.DeletionHold | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "prefers_tier", b"prefers_tier", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "deletion_hold", b"deletion_hold", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "prefers_tier", b"prefers_tier", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -990,12 +1002,16 @@ class AlterTopicSettings(_message.Message):
     MIRROR_VERSION_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     UNSET_KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    DELETION_HOLD_FIELD_NUMBER: _builtins.int
+    KEEPS_HOLD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     mirror_version: _builtins.int
     """The topic's MirrorRecord.version if the caller is its mirror link; otherwise 0. Only the link may change the
     settings that a mirror copies from its source.
     """
+    keeps_hold: _builtins.bool
+    """The settings come from a declaration that may have been written before the hold, so they do not end it."""
     @_builtins.property
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """New values by name; units are understood (7d, 1GiB)."""
@@ -1012,6 +1028,13 @@ class AlterTopicSettings(_message.Message):
     def unset_kafka_configs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Names of Kafka configs whose text to forget."""
 
+    @_builtins.property
+    def deletion_hold(self) -> _metadata_pb2.DeletionHold:
+        """Replaces the topic's hold; an empty message ends it. If absent, the hold ends when the request sets retention_ms
+        or retention_bytes or removes an override of one, unless it has mirror_version or keeps_hold. Ignored below
+        feature level 17.
+        """
+
     def __init__(
         self,
         *,
@@ -1021,10 +1044,12 @@ class AlterTopicSettings(_message.Message):
         mirror_version: _builtins.int = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         unset_kafka_configs: _abc.Iterable[_builtins.str] | None = ...,
+        deletion_hold: _metadata_pb2.DeletionHold | None = ...,
+        keeps_hold: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kafka_configs", b"kafka_configs", "mirror_version", b"mirror_version", "name", b"name", "set", b"set", "unset", b"unset", "unset_kafka_configs", b"unset_kafka_configs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "kafka_configs", b"kafka_configs", "keeps_hold", b"keeps_hold", "mirror_version", b"mirror_version", "name", b"name", "set", b"set", "unset", b"unset", "unset_kafka_configs", b"unset_kafka_configs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3219,7 +3244,9 @@ class MirrorChange(_message.Message):
 
     @_builtins.property
     def held_retention(self) -> _metadata_pb2.HeldRetention:
-        """As in MirrorRecord. Each change replaces it. Ignored below feature level 15."""
+        """As in MirrorRecord. Each change replaces it. Ignored below feature level 15. From level 17 on, it also begins a
+        hold on deletion.
+        """
 
     def __init__(
         self,

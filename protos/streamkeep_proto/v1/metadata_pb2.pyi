@@ -51,6 +51,34 @@ TOPIC_PROMOTING: TopicState.ValueType  # 3
 """Like TOPIC_MIRROR, but the writer is the command that is making the topic writable."""
 Global___TopicState: _TypeAlias = TopicState  # noqa: Y015
 
+class _HoldCause:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _HoldCauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HoldCause.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    HOLD_NONE: _HoldCause.ValueType  # 0
+    """It is not."""
+    HOLD_RESTORE: _HoldCause.ValueType  # 1
+    """The topic was restored from a backup, so its records may be older than its retention."""
+    HOLD_RECOVERY: _HoldCause.ValueType  # 2
+    """The metadata was recovered by force, so the settings may be outdated. This also suspends compaction."""
+    HOLD_REBUILD: _HoldCause.ValueType  # 3
+    """The metadata was rebuilt, so the settings were lost."""
+
+class HoldCause(_HoldCause, metaclass=_HoldCauseEnumTypeWrapper):
+    """Why a topic's deletion is on hold."""
+
+HOLD_NONE: HoldCause.ValueType  # 0
+"""It is not."""
+HOLD_RESTORE: HoldCause.ValueType  # 1
+"""The topic was restored from a backup, so its records may be older than its retention."""
+HOLD_RECOVERY: HoldCause.ValueType  # 2
+"""The metadata was recovered by force, so the settings may be outdated. This also suspends compaction."""
+HOLD_REBUILD: HoldCause.ValueType  # 3
+"""The metadata was rebuilt, so the settings were lost."""
+Global___HoldCause: _TypeAlias = HoldCause  # noqa: Y015
+
 class _CutKind:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -296,6 +324,7 @@ class MetadataRecord(_message.Message):
     TOPIC_DEFAULT_FIELD_NUMBER: _builtins.int
     COORDINATOR_DEFAULTS_FIELD_NUMBER: _builtins.int
     CLUSTER_KAFKA_CONFIG_FIELD_NUMBER: _builtins.int
+    DELETION_HOLD_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -408,6 +437,10 @@ class MetadataRecord(_message.Message):
         one that applies to a single broker ends in `@` and its id. Only replication throttles have an effect.
         """
 
+    @_builtins.property
+    def deletion_hold(self) -> Global___DeletionHoldRecord:
+        """Begins or ends a hold on deletion. From feature level 17 on."""
+
     def __init__(
         self,
         *,
@@ -438,12 +471,13 @@ class MetadataRecord(_message.Message):
         topic_default: Global___SettingRecord | None = ...,
         coordinator_defaults: Global___CoordinatorDefaultsRecord | None = ...,
         cluster_kafka_config: Global___SettingRecord | None = ...,
+        deletion_hold: Global___DeletionHoldRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -1070,7 +1104,8 @@ Global___ProducerIdsRecord: _TypeAlias = ProducerIdsRecord  # noqa: Y015
 class QuorumRecord(_message.Message):
     """Replaces the quorum's membership. The new quorum differs from the previous one by at most one voter. The entry
     that holds this record may otherwise hold only a no-op, the records that create the cluster, or what a forced
-    recovery changes: producer ids, the bucket's record and the feature level. From feature level 2 on.
+    recovery changes: producer ids, the bucket's record, the feature level and the holds on deletion. From feature
+    level 2 on.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1459,6 +1494,66 @@ class HeldRetention(_message.Message):
 Global___HeldRetention: _TypeAlias = HeldRetention  # noqa: Y015
 
 @_typing.final
+class DeletionHold(_message.Message):
+    """While a topic has a hold, brokers delete none of its records by age or size, whatever its settings. DeleteRecords
+    and the local retention of uploaded records still apply. An empty message means that there is no hold.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CAUSE_FIELD_NUMBER: _builtins.int
+    RETENTION_FIELD_NUMBER: _builtins.int
+    cause: Global___HoldCause.ValueType
+    """What began it."""
+    @_builtins.property
+    def retention(self) -> Global___HeldRetention:
+        """The limits that a restore has replaced with -1; absent = none."""
+
+    def __init__(
+        self,
+        *,
+        cause: Global___HoldCause.ValueType = ...,
+        retention: Global___HeldRetention | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["retention", b"retention"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "retention", b"retention"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeletionHold: _TypeAlias = DeletionHold  # noqa: Y015
+
+@_typing.final
+class DeletionHoldRecord(_message.Message):
+    """Replaces a topic's hold on deletion."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes. If empty, all topics get the hold's cause and keep their held retention, except for
+    compacted ones whose names begin with two underscores.
+    """
+    @_builtins.property
+    def hold(self) -> Global___DeletionHold:
+        """The new hold."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        hold: Global___DeletionHold | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeletionHoldRecord: _TypeAlias = DeletionHoldRecord  # noqa: Y015
+
+@_typing.final
 class MirrorCut(_message.Message):
     """Declares void the records of a partition that are at or above `offset` and have an epoch below `leader_epoch`. A
     batch that contains `offset` is removed whole.
@@ -1657,6 +1752,7 @@ class TierRecord(_message.Message):
     MARKERS_END_FIELD_NUMBER: _builtins.int
     FOLDER_FIELD_NUMBER: _builtins.int
     RELEASED_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    HAS_EXACT_START_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -1689,6 +1785,10 @@ class TierRecord(_message.Message):
     """The cluster's folder that has the manifest, as in TierStoreRecord. From feature level 15 on, as is the next."""
     released_timestamp_ms: _builtins.int
     """No record below released_offset has a greater timestamp, in ms since 1970-01-01 UTC; absent = unknown."""
+    has_exact_start: _builtins.bool
+    """A recovery or a repair has set start_offset, so a replica whose log starts above end_offset lacks records even if
+    the pointer is empty. From feature level 17 on.
+    """
     @_builtins.property
     def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierOutcome]:
         """The transactions that have records below end_offset and their marker at or above it."""
@@ -1713,10 +1813,11 @@ class TierRecord(_message.Message):
         markers_end: _builtins.int = ...,
         folder: _builtins.str = ...,
         released_timestamp_ms: _builtins.int | None = ...,
+        has_exact_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "released_timestamp_ms", b"released_timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "folder", b"folder", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "folder", b"folder", "generation", b"generation", "has_exact_start", b"has_exact_start", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__released_timestamp_ms: _TypeAlias = _typing.Literal["released_timestamp_ms"]  # noqa: Y015
     _WhichOneofArgType__released_timestamp_ms: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms"]  # noqa: Y015

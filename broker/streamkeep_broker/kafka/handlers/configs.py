@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -57,8 +57,11 @@ from streamkeep_common.access.rules import select
 from streamkeep_common.authorization import terms
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPIC
 from streamkeep_common.errors import InvalidSettingError, StreamkeepError
+from streamkeep_common.image import TopicImage
+from streamkeep_common.image.defaults import BUILT_IN
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
 from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 
@@ -293,7 +296,14 @@ class ConfigHandlers(Handlers):
             unset=changes.unset,
             kafka_configs=changes.configs,
             unset_kafka_configs=changes.unset_configs,
+            keeps_hold=resets_others and topic is not None and not _sets_new_retention(topic, changes.set),
         )
+
+
+def _sets_new_retention(topic: TopicImage, given: Mapping[str, str]) -> bool:
+    """AlterConfigs repeats or omits the configs that it is not about, which must not end a hold."""
+    current = {**BUILT_IN, **topic.settings}
+    return any(given.get(name, current[name]) != current[name] for name in KEEP_EVERYTHING)
 
 
 def _described(

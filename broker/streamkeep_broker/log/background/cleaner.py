@@ -173,7 +173,7 @@ class Cleaner:
         If the active segment holds enough uncompacted data, or has held it for too long, it is rolled so that
         a later check can compact it.
         """
-        if not log.settings.compacts or log.defects or log.is_suspended:
+        if not log.settings.compacts or log.is_compaction_held or log.defects or log.is_suspended:
             return None
         now_ms = self._time.now_ms()
         try:
@@ -255,7 +255,7 @@ class Cleaner:
         fields = {"kind": CLEAN, "task": task.as_fields(), LOCK: [str(lock), *lock_id]}
         async with aclosing(self._heavy_work.do(fields)) as results:
             async for result in results:
-                if not log.settings.compacts or not log.still_has(remaining):
+                if not log.settings.compacts or log.is_compaction_held or not log.still_has(remaining):
                     raise WorkEndedError("the log's segments or cleanup_policy changed during compaction")
                 if DAMAGED in result:
                     log.owner.log_damaged(result[DAMAGED])

@@ -122,7 +122,8 @@ def recover(
     so the latest metadata changes may be missing, and changes that were never acknowledged may appear. The
     cluster keeps its id and gets a new epoch. Coordinators of the old epoch are rejected, so that they cannot
     bring back conflicting decisions. Each partition then waits for its replicas and elects the longest log.
-    Brokers set aside the logs that the recovered metadata does not know.
+    Brokers set aside the logs that the recovered metadata does not know. From feature level 17 on, topics
+    delete nothing by the recovered settings until you run `streamctl backup apply-retention`.
 
     If several coordinators are left, pick the one whose last entry has the highest term, and of those the
     highest index (`streamctl coordinator log dump` shows both). Start it, empty the directories of the
@@ -212,6 +213,7 @@ def _findings(planned: ForcedRecovery) -> list[Finding]:
         *(kinds.COORDINATOR_DROPPED(item=each.coordinator_id, address=each.address) for each in others),
         kinds.PARTITIONS_DROPPED(),
         kinds.OFFSETS_REUSED(),
+        kinds.DELETION_HELD() if planned.holds_deletion else kinds.DELETION_NOT_HELD(),
         *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
         *([kinds.LEVEL_RAISED(level=BUCKET_RECOVERY_FEATURE_LEVEL)] if planned.raises_feature_level else []),
         *bucket_findings(planned.store),

@@ -26,6 +26,20 @@ OFFSETS_REUSED: Final = Kind(
     "A SQL sink then stops and says how to go on, but a program of your own that stores its offsets outside "
     "the cluster skips them: set it back before producers start.",
 )
+DELETION_HELD: Final = Kind(
+    "deletion-held",
+    Severity.WARNING,
+    "This log may have outdated settings, so retention and compaction are suspended, and the disks keep "
+    "filling. Once the cluster runs, check its defaults and each topic's cleanup policy and retention. Then "
+    "run `streamctl backup apply-retention`.",
+)
+DELETION_NOT_HELD: Final = Kind(
+    "deletion-not-held",
+    Severity.WARNING,
+    "This log may have outdated settings, and its feature level is too low to suspend retention and "
+    "compaction: brokers DELETE RECORDS by those settings at once. Stop the brokers, start the coordinator "
+    "alone, and correct the cluster's defaults and each topic's cleanup policy and retention first.",
+)
 ENTRIES_COMMITTED: Final = Kind(
     "entries-committed",
     Severity.NOTICE,

@@ -10,7 +10,10 @@ from streamctl.commands.topic.changes import NewTopic, TopicChanges, change_topi
 from streamctl.errors import CommandError, exit_code_for
 from streamctl.text import counted
 from streamkeep_common.errors import StreamkeepError, TopicExistsError, from_proto
+from streamkeep_common.findings import listed
+from streamkeep_common.holds import hold_of
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC, SETTING_SOURCE_UNKNOWN
 
@@ -42,7 +45,17 @@ async def apply_topics(cluster: Cluster, topics: Mapping[str, NewTopic], *, dry_
                 outcome = "Nothing was changed" if validate_only else "The topics before it were applied"
                 text = f"topic '{name}': {error.message.rstrip('.')}. {outcome}"
                 raise CommandError(text, exit_code_for([error])) from error
+    await _warn_of_holds(cluster, [name for name in topics if name in existing])
     return applied
+
+
+async def _warn_of_holds(cluster: Cluster, names: list[str]) -> None:
+    topics = await cluster.admin.describe_topics(names) if names else ()
+    if held := [each.name for each in topics if hold_of(each).cause]:
+        cluster.warn(
+            f"The retention of {listed(held)} stays suspended, whatever the file says, until you run "
+            "`streamctl backup apply-retention`."
+        )
 
 
 async def _apply(
@@ -65,7 +78,9 @@ async def _update(cluster: Cluster, name: str, wanted: NewTopic, *, validate_onl
     changes = needed_changes(topic, wanted)
     if not changes:
         return Applied(name, "unchanged", [])
-    _, moves, differences = await change_topic(cluster, name, changes, validate_only=validate_only)
+    _, moves, differences = await change_topic(
+        cluster, name, changes, validate_only=validate_only, keeps_hold=True
+    )
     if failed := [move.outcome.error for move in moves or () if move.error is not None]:
         raise from_proto(failed[0])
     if changes.replication_factor is not None:
@@ -87,6 +102,8 @@ def needed_changes(topic: TopicInfo, wanted: NewTopic) -> TopicChanges:
         for name, text in wanted.settings.items()
         if current.get(name) != (TOPIC_SETTINGS[name].canonical(text) if name in TOPIC_SETTINGS else text)
     }
+    if hold_of(topic).cause and not topic.deletion_hold.cause:  # Only its overrides keep its records.
+        settings = {name: text for name, text in settings.items() if name not in KEEP_EVERYTHING}
     partitions = None if wanted.partitions == len(topic.partitions) else wanted.partitions
     has_factor = _replication_factors(topic) == {wanted.replication_factor}
     return TopicChanges(settings, (), partitions, None if has_factor else wanted.replication_factor)

@@ -16,8 +16,9 @@ from streamctl.ui.output import note
 from streamkeep.admin.settings import overrides_in
 from streamkeep_common.balance import siblings
 from streamkeep_common.errors import StreamkeepError, from_proto
+from streamkeep_common.holds import ends_hold
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicListing, TopicOutcome
+from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo, TopicListing, TopicOutcome
 
 _MAX_NAMES_IN_PROMPT = 10
 """The maximum number of topic names in the confirmation prompt of `topic delete`."""
@@ -47,24 +48,31 @@ class Changed(NamedTuple):
     differences: list[str]
 
 
-async def change_topic(cluster: Cluster, name: str, changes: TopicChanges, *, validate_only: bool) -> Changed:
+async def change_topic(
+    cluster: Cluster, name: str, changes: TopicChanges, *, validate_only: bool, keeps_hold: bool = False
+) -> Changed:
     """Change the settings, then the partition count, and then the replication factor."""
     before = await cluster.topic(name)
     admin = cluster.admin
     outcome = moves = None
+    ended: list[str] = []
     if changes.partitions is not None:  # validate first, so that a failure changes nothing
         await admin.add_partitions(name, changes.partitions, validate_only=True)
     if changes.settings or changes.unset:
-        outcome = await admin.alter_topic_settings(
-            name, set=changes.settings, unset=changes.unset, validate_only=validate_only
+        change = AlterTopicSettings(
+            name=name, set=changes.settings, unset=changes.unset, keeps_hold=keeps_hold
         )
+        answers = await admin.alter_settings_of_topics([change], validate_only=validate_only)
+        outcome = answers.outcomes.values_or_raise()[name]
+        if before.deletion_hold.cause and ends_hold(change, overrides_in(before)):
+            ended = ["the hold on deletion ends"]
     if changes.partitions is not None:
         outcome = await admin.add_partitions(name, changes.partitions, validate_only=validate_only)
     if changes.replication_factor is not None:
         moves = await resize(cluster, name, changes.replication_factor, validate_only=validate_only)
     described = await admin.describe_topic_settings(name) if changes.unset else {}
     defaults = {each.name: each.default_value for each in described.values()}
-    return Changed(outcome, moves, differences(before, changes, defaults))
+    return Changed(outcome, moves, differences(before, changes, defaults) + ended)
 
 
 def differences(before: TopicInfo, changes: TopicChanges, defaults: Mapping[str, str]) -> list[str]:

@@ -126,6 +126,7 @@ def apply(invocation: Invocation, /, *, file: Path, dry_run: bool) -> None:
     """Create and update the topics that a TOML file lists. No topic is ever deleted.
 
     Topics and settings that FILE omits stay as they are. Every change is checked before the first is made.
+    A hold on deletion, as after a restore, stays in place.
 
     \b
     [topics.orders]
