@@ -20,12 +20,18 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.progress import ProgressDeadline
-from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_common.topics import (
+    DIVERGED_SUFFIX,
+    SCHEMAS_TOPIC,
+    about_topic,
+    application_names,
+    is_streams_topic,
+    offsets_topic,
+)
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 CONNECT_TOPIC: Final = "__connect"
 CONNECT_OFFSETS_TOPIC: Final = "__connect_offsets"
-_ABOUT: Final = ".about"
 
 Rows = Mapping[bytes, bytes]
 Read = Callable[[str], Awaitable[Rows]]
@@ -73,14 +79,12 @@ async def find_applications(topics: Collection[str], read: Read) -> list[Applica
     is known only by the names of its own topics.
     """
     found = []
-    for name in sorted(each.removesuffix(_ABOUT) for each in topics if each.endswith(_ABOUT)):
-        about = _object((await read(name + _ABOUT)).get(b"topology"))
-        if "internal" not in about and f"{name}.offsets" not in topics:
+    for name in application_names(topics):
+        about = _object((await read(about_topic(name))).get(b"topology"))
+        if "internal" not in about and offsets_topic(name) not in topics:
             continue
-        steps = (
-            each for each in topics if each.startswith(f"{name}.") and each.endswith((".state", ".keyed"))
-        )
-        state = _texts(about.get("internal", list(steps))) | {name + _ABOUT, f"{name}.offsets"}
+        named = [each for each in topics if is_streams_topic(each, [name])]
+        state = _texts(about.get("internal", named)) | {about_topic(name), offsets_topic(name)}
         outputs = _texts(about.get("sinks")) | _texts([about.get("dead_letters")])
         found.append(Application(name, _texts(about.get("sources")), outputs, state))
     return found
@@ -102,12 +106,13 @@ async def read_from(client: Client, topic: str) -> Rows:
 
 
 async def untiered_own_topics(client: Client, admin: ClusterAdmin) -> list[str]:
-    """Return the untiered topics of the registry, Streams, Connect and queues that have no `tier` set."""
+    """Return the untiered topics of the registry, Streams, Connect, queues and links with no `tier` set."""
     topics = {it.name: it for it in await admin.describe_topics() if it.mirror.state not in MIRROR_STATES}
     wanted = {name for name, each in topics.items() if not each.internal and _is_left_off(each)}
     if not wanted:
         return []
     own, read = {SCHEMAS_TOPIC, CONNECT_TOPIC, CONNECT_OFFSETS_TOPIC}, partial(read_from, client)
+    own.update(each for each in topics if each.endswith(DIVERGED_SUFFIX))
     own.update(*(each.state | each.outputs for each in await find_applications(topics, read)))
     own.update(each.dead_letters for each in await find_connectors(topics, read))
     for queue in await admin.list_queues():

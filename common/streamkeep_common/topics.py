@@ -6,6 +6,7 @@ The naming rules are Kafka's, so that topics can move between the two systems.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from streamkeep_common.errors import InvalidRequestError, InvalidTopicNameError
 from streamkeep_common.limits import MAX_TOPIC_NAME, MAX_TRANSACTIONAL_ID
@@ -37,6 +38,12 @@ It can never change, because transactional ids are hashed to these partitions.
 SCHEMAS_TOPIC = "__schemas"
 """The topic that stores the schema registry's state. Brokers treat it like any other."""
 
+DIVERGED_SUFFIX = ".diverged"
+"""The suffix of the topic that keeps the records that were truncated from another topic's log."""
+
+_ABOUT, _OFFSETS, _CHANGELOG, _REPARTITION = STREAMS_SUFFIXES = (".about", ".offsets", ".state", ".keyed")
+"""A Streams application's own topics are APP.about, APP.offsets, APP.STEP.state and APP.STEP.keyed."""
+
 KEEP_EVERYTHING = {"retention_ms": "-1", "retention_bytes": "-1"}
 """The settings that a rebuild of the metadata gives to a topic in place of the lost ones."""
 
@@ -63,6 +70,33 @@ def check_topic_name(name: str) -> None:
 def is_internal(name: str) -> bool:
     """Return whether the name is reserved for internal topics."""
     return name.startswith(INTERNAL_PREFIX)
+
+
+def about_topic(application: str) -> str:
+    """Return the topic in which a Streams application describes its topology."""
+    return application + _ABOUT
+
+
+def offsets_topic(application: str) -> str:
+    """Return the topic in which a Streams application keeps copies of its offsets."""
+    return application + _OFFSETS
+
+
+def application_names(topics: Iterable[str]) -> list[str]:
+    """Return the sorted names of the Streams applications whose descriptions may be among these topics."""
+    return sorted(each.removesuffix(_ABOUT) for each in topics if each.endswith(_ABOUT))
+
+
+def is_streams_topic(topic: str, applications: Iterable[str]) -> bool:
+    """Return whether the topic is named like an own topic of one of these Streams applications."""
+    if topic.endswith((_CHANGELOG, _REPARTITION)):
+        return any(topic.startswith(f"{each}.") for each in applications)
+    return topic.endswith((_ABOUT, _OFFSETS)) and topic.rpartition(".")[0] in applications
+
+
+def is_repartition_topic(topic: str, applications: Iterable[str]) -> bool:
+    """Return whether one of these Streams applications derives the topic's records from its input."""
+    return topic.endswith(_REPARTITION) and is_streams_topic(topic, applications)
 
 
 def partition_of_group(group: str) -> int:

@@ -36,16 +36,10 @@ def matching(names: Iterable[str], known: Sequence[str]) -> list[str]:
 
 def internal_topics(names: Collection[str]) -> set[str]:
     """Return those of `names` that are internal topics of the cluster or of a Streams application."""
-    from streamkeep_common.topics import INTERNAL_PREFIX
+    from streamkeep_common.topics import application_names, is_internal, is_streams_topic, offsets_topic
 
-    apps = [name.removesuffix(".about") for name in names if name.endswith(".about")]
-    prefixes = tuple(f"{app}." for app in apps if f"{app}.offsets" in names)
-    return {
-        name
-        for name in names
-        if name.startswith(INTERNAL_PREFIX)
-        or (name.startswith(prefixes) and name.endswith((".about", ".offsets", ".state", ".keyed")))
-    }
+    apps = [each for each in application_names(names) if offsets_topic(each) in names]
+    return {name for name in names if is_internal(name) or is_streams_topic(name, apps)}
 
 
 async def listed(cluster: Cluster, names: Sequence[str]) -> list[TopicListing]:

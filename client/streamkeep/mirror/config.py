@@ -21,15 +21,12 @@ from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.records import Codec
 from streamkeep_common.settings.toml_file import read_toml
-from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_common.topics import DIVERGED_SUFFIX, SCHEMAS_TOPIC
 
 STATE_PREFIX: Final = "__mirror."
 """The prefix that, followed by a link's name, names the link's state topic, consumer group and transactional
 id.
 """
-
-DIVERGED_SUFFIX: Final = ".diverged"
-"""The suffix of the topic that keeps the records that were truncated from another topic's log."""
 
 DRILL_PREFIX: Final = "__drill."
 """The prefix of the temporary topics and groups of a failover drill. Wildcards in a link file do not match

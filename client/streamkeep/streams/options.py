@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal, get_args
 
 from streamkeep_common.limits import MAX_TOPIC_NAME
-from streamkeep_common.topics import check_topic_name
+from streamkeep_common.topics import about_topic, check_topic_name, offsets_topic
 
 Guarantee = Literal["exactly_once", "at_least_once"]
 StoreKind = Literal["memory", "sqlite", "rocksdb"]
@@ -58,7 +58,7 @@ class Options:
     @property
     def own_topics(self) -> list[str]:
         """Return the application's topics that belong to no step."""
-        return [f"{self.name}.about", f"{self.name}.offsets", *filter(None, [self.dead_letter_topic])]
+        return [about_topic(self.name), offsets_topic(self.name), *filter(None, [self.dead_letter_topic])]
 
 
 def internal_topic(app: str, step: str, suffix: Literal["state", "keyed"]) -> str:

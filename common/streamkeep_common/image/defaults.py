@@ -13,7 +13,7 @@ from typing import Final
 from streamkeep_common.image.model import Defaults, TopicImage
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings.topic import COMPACT, NO_CLEANUP, TIER_SETTINGS, TOPIC_SETTINGS
-from streamkeep_common.topics import is_internal
+from streamkeep_common.topics import STREAMS_SUFFIXES, is_internal
 from streamkeep_proto.v1.settings_pb2 import (
     FROM_CLUSTER,
     FROM_COORDINATOR,
@@ -24,7 +24,6 @@ from streamkeep_proto.v1.settings_pb2 import (
 
 BUILT_IN: Final = TOPIC_SETTINGS.defaults()
 
-_STATE_SUFFIXES: Final = (".state", ".keyed", ".about", ".offsets")
 _LETTER_OVERRIDES: Final = {"retention_ms": "-1", "timestamp_after_max_ms": "-1"}.items()
 """The overrides with which every release of the SDK creates the dead-letter topic of a queue or connector."""
 
@@ -42,7 +41,7 @@ def holds_state(topic: TopicImage) -> bool:
     if topic.name.endswith(".dead") or own.items() >= _LETTER_OVERRIDES:
         return True
     is_lasting = own.get("cleanup_policy") == COMPACT or own.get("retention_ms") == "-1"
-    return is_lasting and topic.name.endswith(_STATE_SUFFIXES)
+    return is_lasting and topic.name.endswith(STREAMS_SUFFIXES)
 
 
 def taken_by(topic: TopicImage, defaults: Defaults) -> Defaults:

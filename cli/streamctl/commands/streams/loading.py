@@ -56,14 +56,14 @@ async def stored_about(cluster: Cluster, name: str) -> About:
     """
     from streamkeep.hidden_topics import may_be_hidden
     from streamkeep.streams.runtime.registry import Registry
+    from streamkeep_common.topics import about_topic, application_names
 
     about = await Registry(cluster.client, name).about()
     if about is None:
-        topics = [topic.name for topic in await cluster.admin.list_topics()]
-        known = [topic.removesuffix(".about") for topic in topics if topic.endswith(".about")]
+        known = application_names(topic.name for topic in await cluster.admin.list_topics())
         missing = f"no application '{name}' has run on this cluster"
-        if await may_be_hidden(cluster.admin, f"{name}.about"):
-            missing += f", or an ACL denies access to topic '{name}.about'"
+        if await may_be_hidden(cluster.admin, about_topic(name)):
+            missing += f", or an ACL denies access to topic '{about_topic(name)}'"
         raise CommandError(missing + did_you_mean(name, known), ExitCode.NOT_FOUND)
     return about
 

@@ -13,22 +13,18 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.groups import describe_group, members_table
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.runtime.registry import Registry
+from streamkeep_common.topics import application_names
 
 section = Section(
     "Streams", "/streams", "M3 12h6c4 0 3-6 7-6h5M9 12c4 0 3 6 7 6h5M18 3l3 3-3 3M18 15l3 3-3 3"
 )
 
-_ABOUT = ".about"
-
 
 @section.page("/streams", "streams.html")
 async def applications(visit: Visit) -> Values:
     snapshot, history = await visit.snapshot(), visit.console.sampler.history
-    about_topics = [
-        each.name for each in snapshot.topics.values() if each.is_internal and each.name.endswith(_ABOUT)
-    ]
     rows, running = [], 0
-    for name in sorted(each.removesuffix(_ABOUT) for each in about_topics):
+    for name in application_names(each.name for each in snapshot.topics.values() if each.is_internal):
         link, group = Shown(name, href=url("/application", name=name)), snapshot.groups.get(name)
         if group is None:
             rows.append([link, "stopped", 0, None, None, None])

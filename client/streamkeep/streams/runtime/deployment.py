@@ -29,6 +29,7 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import TopicExistsError, UnknownTopicError, raise_if_error
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.topics import offsets_topic
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic
 
 _COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "64MiB"}
@@ -160,7 +161,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     topology. Any TopologyError is raised before anything has changed."""
     admin, registry = ClusterAdmin(client), Registry(client, graph.app)
     stored = await registry.about()
-    others = {registry.topic: _COMPACTED, offset_copies.offsets_topic(graph.app): offset_copies.SETTINGS} | (
+    others = {registry.topic: _COMPACTED, offsets_topic(graph.app): offset_copies.SETTINGS} | (
         {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
     )
     named = [*(step.topic for step in graph.steps if step.topic), *graph.global_topics, *others]

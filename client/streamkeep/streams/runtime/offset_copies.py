@@ -18,14 +18,11 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.errors import StateError
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.topics import offsets_topic
 
 # Small segments and a short tombstone retention keep the topic small: the active segment is never compacted,
 # and each commit leaves a transaction marker that is retained for as long as a tombstone.
 SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "1MiB", "delete_retention_ms": "60s"}
-
-
-def offsets_topic(app: str) -> str:
-    return f"{app}.offsets"
 
 
 Sent = dict[str, tuple[str, dict[int, int]]]

@@ -14,7 +14,6 @@ from streamkeep.compacted import load
 from streamkeep.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
-from streamkeep.streams.runtime.offset_copies import offsets_topic
 from streamkeep.streams.topology.about import VERSION, About
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
@@ -23,6 +22,7 @@ from streamkeep_common.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
+from streamkeep_common.topics import about_topic, offsets_topic
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
 MEMBERS_LINGER = "A process that ended without leaving its group counts until its session times out."
@@ -38,7 +38,7 @@ class Registry:
     streams` both use it."""
 
     def __init__(self, client: Client, app: str) -> None:
-        self.topic = f"{app}.about"
+        self.topic = about_topic(app)
         self._client = client
         self._admin = ClusterAdmin(client)
         self._app = app
