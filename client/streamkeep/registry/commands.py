@@ -191,28 +191,41 @@ def delete_mode(state: State, subject: str) -> tuple[str, Changes]:
     return state.mode(subject), {f"mode/{subject}": None} if subject in state.modes else {}
 
 
-def restore(scratch: State, lost: Mapping[int, StoredSchema]) -> Changes:
+def restore(scratch: State, lost: Mapping[int, StoredSchema], versions: Sequence[Version]) -> Changes:
     """Register again the schemas that a failover has cut off, since surviving records may have their ids.
 
-    `lost` is in the order of registration. Unlike the other commands, this applies its changes to `scratch`,
-    because a lost schema may refer to another.
+    `versions` were cut off with them, and both are in the order of registration. What either cluster has
+    deleted stays deleted. Unlike the other commands, this applies its changes to `scratch`, because a lost
+    schema may refer to another.
     """
+    due = {
+        schema_id: each for schema_id, each in lost.items() if each.text and not scratch.is_taken(schema_id)
+    }
+    subjects = {*scratch.subjects(), *(each.subject for each in versions if each.number == 1)}
+    live = {each for each in versions if not each.deleted and each.subject in subjects}
     changes: Changes = {}
-    for schema_id, schema in lost.items():
-        if not schema.text or scratch.is_taken(schema_id):
-            continue
-        needed = {Version(each.subject, each.version, each.id) for each in schema.references}
-        for each in sorted(needed):
-            if scratch.find(each.subject, each.number) is None and scratch.stored(each.id).text:
-                is_old = each.number < scratch.next_number(each.subject)
-                changes |= (added := each._replace(deleted=is_old).record())
-                scratch.apply_all(added)
-        if has_its_references(scratch, schema, deleted=True):
-            # If the subject has gone on without it, it was not checked against the versions since.
-            number = max(schema.version, scratch.next_number(schema.subject))
-            version = Version(schema.subject, number, schema_id, deleted=number != schema.version)
-            changes |= (added := {schema_key(schema_id): schema, **version.record()})
+    for version in (each for each in versions if each.id in due):
+        changes |= _restore_version(scratch, version, due[version.id], live)
+    for schema_id, schema in due.items():
+        if not scratch.is_taken(schema_id):  # A later cut has saved another version under the same number.
+            first = Version(schema.subject, schema.version, schema_id)
+            changes |= _restore_version(scratch, first, schema, live)
+    return changes
+
+
+def _restore_version(scratch: State, version: Version, schema: StoredSchema, live: set[Version]) -> Changes:
+    changes: Changes = {}
+    for each in sorted({Version(it.subject, it.version, it.id) for it in schema.references}):
+        if scratch.find(each.subject, each.number) is None and scratch.stored(each.id).text:
+            is_old = each.number < scratch.next_number(each.subject)
+            changes |= (added := each._replace(deleted=is_old or each not in live).record())
             scratch.apply_all(added)
+    if has_its_references(scratch, schema, deleted=True):
+        # If the subject has gone on without it, it was not checked against the versions since.
+        number = max(version.number, scratch.next_number(version.subject))
+        restored = version._replace(number=number, deleted=number != version.number or version not in live)
+        changes |= (added := {schema_key(version.id): schema, **restored.record()})
+        scratch.apply_all(added)
     return changes
 
 

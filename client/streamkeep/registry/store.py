@@ -223,8 +223,8 @@ class Store:
         return self.standing.is_writable and self.standing.era.generation > self.state.next_id.generation
 
     async def _restoration(self) -> Changes:
-        lost, era = await topic.lost_schemas(self._client), await self._era()
-        changes = commands.restore(self.state.copy(), lost) if lost else {}
+        (lost, versions), era = await topic.lost_schemas(self._client), await self._era()
+        changes = commands.restore(self.state.copy(), lost, versions) if lost else {}
         return changes | {NEXT_ID_KEY: ids.cursor(self.state, era, self._client.rng)}
 
     async def _era(self) -> ids.Era:

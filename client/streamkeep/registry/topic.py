@@ -14,6 +14,7 @@ from streamkeep.coordinators import Target
 from streamkeep.mirror.logs.diverged import diverged_topic
 from streamkeep.registry.errors import StartError
 from streamkeep.registry.ids import Era
+from streamkeep.registry.state import Version
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.client_log import get_logger
@@ -27,7 +28,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicsRequest, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE, MirrorRecord
-from streamkeep_proto.v1.schema_registry_pb2 import StoredSchema
+from streamkeep_proto.v1.schema_registry_pb2 import StoredSchema, SubjectVersion
 
 _logger = get_logger(__name__)
 
@@ -115,18 +116,25 @@ async def has_mirrored_topics(client: Client) -> bool:
     return any(each.link for each in await ClusterAdmin(client).list_topics())
 
 
-async def lost_schemas(client: Client) -> dict[int, StoredSchema]:
-    """Return the schemas that failovers and failbacks have cut from the topic, by id, oldest first."""
+async def lost_schemas(client: Client) -> tuple[dict[int, StoredSchema], list[Version]]:
+    """Return the schemas, by id, and the versions that failovers and failbacks have cut from the topic. Both
+    are in the order of their registration, and in the state that they had last.
+    """
     name = diverged_topic(SCHEMAS_TOPIC)
     if not await _exists(client, name):
-        return {}
-    found = {}
-    for key, value in (await load(client, TopicPartition(name, 0), prefix=b"schema/")).items():
+        return {}, []
+    schemas, versions = {}, []
+    for key, value in (await load(client, TopicPartition(name, 0))).items():
         try:
-            found[int(key.removeprefix(b"schema/"))] = StoredSchema.FromString(value)
+            kind, _, rest = key.decode().partition("/")
+            if kind == "schema":
+                schemas[int(rest)] = StoredSchema.FromString(value)
+            elif kind == "version":
+                (subject, _, number), stored = rest.rpartition("/"), SubjectVersion.FromString(value)
+                versions.append(Version(subject, int(number), stored.id, stored.deleted))
         except (ValueError, DecodeError) as error:
             _logger.warning("ignoring the key %r of %s: %s", key, name, error)
-    return found
+    return schemas, versions
 
 
 async def _describe(client: Client, name: str) -> TopicInfo:

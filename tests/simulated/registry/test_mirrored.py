@@ -63,6 +63,31 @@ async def test_a_mirror_serves_what_was_copied_and_takes_over_without_reusing_an
 
 
 @in_two_regions
+async def test_what_either_cluster_has_deleted_stays_deleted_when_lost_schemas_return(regions):
+    east, config = await RegistryProcess(regions.east.cluster, "east").start(), regions.config("shop.*")
+    live = {"version": [1], "erased": [1], "again": [1, 3], "shared": [1], "there": [], "kept": [1, 2]}
+    for subject in live:
+        await east.register(subject, V1)
+    await regions.stop_link(await regions.run_link(config))
+    ids = {subject: await east.register(subject, avro("R", subject)) for subject in (*live, "whole")}
+    await east.register("other", avro("R", "shared"))
+    soft = [f"{each}/versions/2" for each in ("version", "erased", "again", "shared")]
+    for path in (*soft, "whole", "erased/versions/2?permanent=true", "shared/versions/2?permanent=true"):
+        assert await east.code("DELETE", f"/subjects/{path}") == 200
+    await east.register("again", avro("R", "again"))
+    await regions.operate(fail_over, config)
+    west = await RegistryProcess(regions.west.cluster, "west").start()
+    assert await west.code("DELETE", "/subjects/there") == 200
+    await regions.operate(failback, config)
+    await regions.run_link(config.reversed())
+    await regions.operate(switchover, config.reversed())
+    assert {(each["subject"], each["version"]) for each in await east.get("/schemas")} == {
+        (subject, number) for subject, numbers in (live | {"other": [1]}).items() for number in numbers
+    }
+    assert [it for it in ids if await east.code("GET", f"/schemas/ids/{ids[it]}") != 200] == ["erased"]
+
+
+@in_two_regions
 async def test_a_cluster_that_takes_over_without_the_topic_does_not_count_from_one(regions):
     await regions.east.admin.create_topic("shop.orders")
     config = regions.config("shop.*")

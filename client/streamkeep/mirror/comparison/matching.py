@@ -68,6 +68,11 @@ class Matcher:
         """Return whether both logs have the same batch at an offset of the mirror. Returns None if they
         cannot be compared there, as when compaction or retention has removed the records from either.
         """
+        frames = await self._frames_at(offset)
+        return None if frames is None else have_same_records(*frames)
+
+    async def _frames_at(self, offset: int) -> tuple[Frame, Frame] | None:
+        """Return the mirror's and the source's batch at an offset, unless it is outside either log."""
         try:
             theirs = await source_frame(self._source, self._partition, offset)
             async with aclosing(
@@ -76,7 +81,7 @@ class Matcher:
                 ours = await anext(frames)
         except OffsetOutOfRangeError:
             return None
-        return None if theirs is None else have_same_records(ours, theirs)
+        return None if theirs is None else (ours, theirs)
 
     async def replaced_record(self, start_offset: int, end_offset: int) -> int | None:
         """Return the offset of the mirror's last record between these offsets, if the source has another key
@@ -112,9 +117,37 @@ class Matcher:
         """
         if start_offset >= end_offset or await self.agrees_at(end_offset - 1) is not False:
             return None
-        # Logs that agree at one offset agree below it. Doubt counts as a difference, which only cuts more.
+        # Logs that agree at one offset agree below it, so this looks for the last record that both have.
         low, high = max(start_offset, await self._source.log_start(self._partition)), end_offset - 1
         while low < high:
             middle = (low + high) // 2
-            low, high = (middle + 1, high) if await self.agrees_at(middle) else (low, middle)
-        return high
+            agreed = await self._next_agreement(middle, high)
+            low, high = (low, middle) if agreed is None else (agreed + 1, high)
+        return await self._after_shared_gap(high, end_offset - 1)
+
+    async def _next_agreement(self, offset: int, end_offset: int) -> int | None:
+        """Return the first of these offsets at which both logs have a record, if their batches agree there.
+        The gaps that a failover, a restore or compaction has left say nothing either way.
+        """
+        while offset < end_offset and (frames := await self._frames_at(offset)) is not None:
+            ours, theirs = (_entries(*each).keys() for each in frames)
+            if shared := [each for each in ours & theirs if offset <= each < end_offset]:
+                return min(shared) if have_same_records(*frames) else None
+            # No record is shared before the shorter batch ends, nor where either batch has none left.
+            stop = min(header.next_offset for header, _ in frames)
+            offset = max(
+                min((each for each in entries if each >= stop), default=header.next_offset)
+                for entries, (header, _) in zip((ours, theirs), frames, strict=True)
+            )
+        return None
+
+    async def _after_shared_gap(self, offset: int, end_offset: int) -> int:
+        """Pass the empty batches that both logs have. They count as compacted, so a cut below their end would
+        empty the mirror.
+        """
+        while offset < end_offset and (frames := await self._frames_at(offset)) is not None:
+            ours, theirs = frames
+            if _entries(*ours) or _identity(ours[0]) != _identity(theirs[0]):
+                break
+            offset = ours[0].next_offset
+        return offset

@@ -18,7 +18,6 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.catalog import with_retries
-from streamkeep.mirror.config import DIVERGED_SUFFIX
 from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
@@ -40,6 +39,7 @@ from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
 from streamkeep_common.records.frame import ABORT, COMPACTED
 from streamkeep_common.tasks import AutoResetEvent
+from streamkeep_common.topics import DIVERGED_SUFFIX
 from streamkeep_proto.v1.records_pb2 import LogSegment
 
 _logger = get_logger(__name__)
@@ -352,7 +352,9 @@ class DivergedWriter:
             existing = len((await self._admin.describe_topic(name)).partitions)
         except UnknownTopicError:
             with suppress(TopicExistsError):  # Another process of the link has just created it.
-                await self._admin.create_topic(name, partitions=partitions, settings=_SETTINGS)
+                await self._admin.create_topic(
+                    name, partitions=partitions, settings=_SETTINGS, prefer_tier=True
+                )
         else:
             if existing < partitions:
                 with suppress(InvalidPartitionCountError):  # Another process has just added them.
