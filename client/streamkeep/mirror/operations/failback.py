@@ -290,7 +290,7 @@ class Demotion:
             here, there = (SourcePartition(each, side.topic_id, "") for side in (old, live))
             branch, is_undone = self._branches.get(each, MirrorBranch()), each.topic in self._undone
             left = (destination, there) if is_undone else (source, here)
-            common = min(end, await _common_end(*left, branch, checkpoints[each]))
+            common = min(end, live_logs[each].stop, await _common_end(*left, branch, checkpoints[each]))
             stored = theirs.points.get(each.topic)
             return Divergence(
                 partition=each,
@@ -368,10 +368,9 @@ class Demotion:
 async def _offset_ranges(
     client: Client, partitions: Collection[TopicPartition]
 ) -> dict[TopicPartition, range]:
-    ends, starts = (
-        await offsets_of(client, partitions, "latest"),
-        await offsets_of(client, partitions, "earliest"),
-    )
+    # In this order, so that a log that is being written and trimmed never begins after its end.
+    starts = await offsets_of(client, partitions, "earliest")
+    ends = await offsets_of(client, partitions, "latest")
     return {each: range(starts[each], ends[each]) for each in partitions}
 
 

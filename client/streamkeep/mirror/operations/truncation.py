@@ -1,9 +1,21 @@
-"""Decides where a failover or a failback truncates one partition. This module performs no I/O."""
+"""Decides where a failover or a failback truncates one partition. This module performs no I/O.
+
+A demotion is one of these cases, by the offset up to which the old log is surely a copy of the live one:
+
+    untouched  the log ends there
+    restart    the log begins later, so it starts again where the live one does
+    emptied    compaction has passed the offset, and may have dropped shared records in favour of others
+    tail       only a failover's gap has passed it, which counts as compacted but has replaced no record
+    diverged   otherwise: the log is cut there
+
+In every case, each offset that the log loses is saved in `.diverged`, copied again, or reported as expired.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from streamkeep.mirror import codes
@@ -15,6 +27,7 @@ from streamkeep.mirror.progress.points import first_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.findings import Finding, Kind
 from streamkeep_common.mirroring import skipped_offsets
+from streamkeep_common.topics import application_names, is_repartition_topic
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, CUT_TAIL, MirrorBranch, MirrorCut
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
@@ -46,6 +59,7 @@ class PromotionPlan(NamedTuple):
 def plan_promotion(log: MirrorLog) -> PromotionPlan:
     """Plan the promotion of one partition."""
     (topic, number), kept, end, point = log.partition, log.whole_until, log.end_offset, log.point
+    assert kept == end or (point is not None and kept < end), "only a restore point justifies a cut"
     stable, findings = log.stable_offset, _shortfall(log.partition, point, end)
     if point is not None and kept < end:
         stable = min(point.stable_offset, kept)
@@ -108,29 +122,81 @@ class DemotionPlan(NamedTuple):
     findings: list[Finding]
 
 
+class _Truncation(NamedTuple):
+    cut: MirrorCut | None
+    kept: int
+    """The log loses its offsets from here on."""
+
+
 def plan_demotion(found: Divergence) -> DemotionPlan:
     """Plan the demotion of one partition."""
-    start, end, common, tail = found.old_log.start, found.old_log.stop, found.common_end, found.tail
-    number, live_start = found.partition.partition, found.live_log.start
-    # Compaction may have treated a transaction as committed that the failover has aborted.
-    stable = min(common, found.branch.stable_offset, tail.first_offset)
-    compacted_end, kind = found.old_compacted_end if stable < end else 0, CUT_DIVERGED
-    if found.is_undone and not _may_compact(found) and compacted_end == _promoted_at(found.old, number):
-        # The failover's gap counts as compacted, but it has replaced no record.
-        kind, compacted_end = CUT_TAIL, 0
-    # So may the bucket, whose objects record the outcome of every transaction in them.
-    kept = stable if compacted_end > stable or _may_compact(found) or is_tiered(found.old) else common
-    cut = MirrorCut(partition=number, offset=kept, kind=kind) if kept < end else None
-    if kept < start:
-        cut = MirrorCut(partition=number, offset=live_start, kind=CUT_RESTART)
-    resumes_at = kept if kept >= start and kept > live_start else 0
-    kept = start if kept < start or compacted_end > kept else kept  # an emptied log
-    expired = range(min(common, found.branch.stable_offset) if tail.lacks_beginning else common, start)
+    end, common, tail = found.old_log.stop, found.common_end, found.tail
+    shared, expired = _surely_shared(found), _expired(found)
+    cut, kept = _truncation(found, shared)
+    assert found.old_log.start <= kept <= end and (cut is not None or kept == end), "only a cut removes"
+    assert kept == found.old_log.start or kept <= common, "a mirror keeps only what its source has had"
+    saved, copied_again = range(tail.offset, end), range(kept, min(common, found.live_log.stop))
+    assert _is_covered(range(kept, end), saved, copied_again, expired), "no offset is removed silently"
+    resumes_at = shared if shared >= found.old_log.start and shared > found.live_log.start else 0
     is_gap_first = not found.is_undone and common >= found.branch.offset
-    first_new = (is_gap_first and _promoted_at(found.live, number)) or common
-    findings = list(_of_demotion(found, kept, expired, was_compacted=compacted_end > common))
+    first_new = (is_gap_first and _promoted_at(found.live, found.partition.partition)) or common
+    findings = list(_of_demotion(found, kept, expired, was_compacted=_compacted_end(found) > common))
     change = PartitionChange(found.partition, end, kept, tail.records, len(expired))
     return DemotionPlan(change, cut, tail, common, resumes_at, range(first_new, end), findings)
+
+
+def _truncation(found: Divergence, shared: int) -> _Truncation:
+    log, cut = found.old_log, partial(MirrorCut, partition=found.partition.partition)
+    if shared >= log.stop:  # untouched
+        return _Truncation(None, log.stop)
+    if shared < log.start:  # restart
+        return _Truncation(cut(offset=found.live_log.start, kind=CUT_RESTART), log.start)
+    if _compacted_end(found) > shared:  # emptied
+        return _Truncation(cut(offset=shared, kind=CUT_DIVERGED), log.start)
+    if _has_only_a_gap(found):  # tail
+        return _Truncation(cut(offset=shared, kind=CUT_TAIL), shared)
+    return _Truncation(cut(offset=shared, kind=CUT_DIVERGED), shared)  # diverged
+
+
+def _surely_shared(found: Divergence) -> int:
+    """Return the offset below which both logs have the same records, with the same outcomes.
+
+    Compaction may have treated a transaction as committed that the failover has aborted. So may the bucket,
+    whose objects record the outcome of every transaction in them.
+    """
+    stable = _stable_offset(found)
+    has_outcomes = _compacted_end(found) > stable or _may_compact(found) or is_tiered(found.old)
+    return stable if has_outcomes else found.common_end
+
+
+def _stable_offset(found: Divergence) -> int:
+    """Return the first offset of the transactions that were open where the logs part."""
+    return min(found.common_end, found.branch.stable_offset, found.tail.first_offset)
+
+
+def _compacted_end(found: Divergence) -> int:
+    """Return how far compaction may have replaced records of the old log, or 0 if that cannot matter."""
+    is_harmless = _stable_offset(found) >= found.old_log.stop or _has_only_a_gap(found)
+    return 0 if is_harmless else found.old_compacted_end
+
+
+def _has_only_a_gap(found: Divergence) -> bool:
+    promoted_at = _promoted_at(found.old, found.partition.partition)
+    return found.is_undone and not _may_compact(found) and found.old_compacted_end == promoted_at
+
+
+def _expired(found: Divergence) -> range:
+    """Return the offsets that should be saved, but were deleted before the tail was read."""
+    common, tail, start = found.common_end, found.tail, found.old_log.start
+    first = min(common, found.branch.stable_offset) if tail.lacks_beginning else common
+    return range(first, max(start, tail.offset) if tail.offset > common else start)
+
+
+def _is_covered(offsets: range, *parts: range) -> bool:
+    reached = offsets.start
+    for part in sorted(parts, key=lambda each: each.start):
+        reached = part.stop if reached in part else reached
+    return reached >= offsets.stop
 
 
 def _of_demotion(found: Divergence, kept: int, expired: range, *, was_compacted: bool) -> Iterator[Finding]:
@@ -153,9 +219,9 @@ def _of_demotion(found: Divergence, kept: int, expired: range, *, was_compacted:
 
 def allowing_for_streams(findings: Iterable[Finding], topics: Collection[str]) -> Iterator[Finding]:
     """Yield the findings, with no loss in the repartition topics of the Streams applications in `topics`."""
-    applications = tuple(each.removesuffix("about") for each in topics if each.endswith(".about"))
+    applications = application_names(topics)
     for each in findings:
-        is_derived = each.topic and each.topic.startswith(applications) and each.topic.endswith(".keyed")
+        is_derived = each.topic and is_repartition_topic(each.topic, applications)
         yield (
             replace(each, kind=codes.RECORDS_PURGED)
             if is_derived and each.kind is codes.RECORDS_EXPIRED

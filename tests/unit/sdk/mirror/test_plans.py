@@ -1,5 +1,7 @@
 """What a failover, a failback and a switchover decide from their facts, and what a link stores of them."""
 
+import random
+
 import pytest
 
 from streamkeep import TopicPartition
@@ -96,6 +98,24 @@ def test_a_demotion_keeps_only_what_both_logs_surely_share(facts, cut, kept, fin
     assert offsets_by_code(plan) == findings | (
         {"records-cut": range(kept, found.old_log.stop)} if cut else {}
     )
+
+
+def test_every_offset_that_a_demotion_removes_is_saved_copied_again_or_reported():
+    rng, kinds = random.Random(1), [{}, COMPACTED, UNDONE, {"old": topic(tier="on")}]
+    for _ in range(2_000):
+        start, start_when_read, end = sorted(rng.randrange(20) for _ in range(3))
+        stable, common = sorted(rng.randint(0, end) for _ in range(2))
+        found = USUAL._replace(**rng.choice(kinds))._replace(
+            old_log=range(start, end),
+            old_compacted_end=rng.choice([0, rng.randint(0, end)]),
+            branch=MirrorBranch(offset=common, stable_offset=stable),
+            common_end=common,
+            tail=Tail(max(common, start_when_read)),
+        )
+        plan = plan_demotion(found)
+        named, saved = offsets_by_code(plan), range(plan.tail.offset, end)
+        explained = {*saved, *named.get("recopy", ()), *named.get("records-expired", ())}
+        assert set(range(plan.change.kept_offset, end)) <= explained
 
 
 @pytest.mark.parametrize(("promoted_at", "reused"), [(1_000, range(0)), (12, range(12, 15))])
