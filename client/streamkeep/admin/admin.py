@@ -857,6 +857,7 @@ class ClusterAdmin:
         """Return the topic id of each partition. Raises UnknownTopicError."""
         partitions = list(named)
         names = dict.fromkeys(each.topic for each in partitions)
+        await self._client.metadata.learn(partitions, force=True)  # A restored topic has a new id.
         topics = await self._client.metadata.topics(names, timeout_s=self._timeout_s)
         topic_ids = {}
         for each in partitions:
