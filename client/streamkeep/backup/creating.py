@@ -254,6 +254,8 @@ class _Creation:
                 generation=topic.generation,
                 settings=_settings_of(self._described[each.topic]),
                 kafka_configs=self._described[each.topic].kafka_configs,
+                replication_factor=topic.durability.replicas,
+                min_insync_replicas=topic.durability.min_insync_replicas,
                 pointers=[
                     pointers.get(TopicPartition(topic.name, at), TierRecord())
                     for at in range(len(each.partitions))
@@ -270,7 +272,9 @@ class _Creation:
         left_out = [name for name, each in unselected.items() if not source_topic(each).mirror_of]
         hidden = await self._hidden_topics() if backup.acls else []
         backup.scope.CopyFrom(BackupScope(left_out=left_out, has_hidden_topics=bool(hidden)))
-        backup.warnings.extend([*hidden, *await units.divided_by_backup(self._client, selected, left_out)])
+        backup.warnings.extend(
+            [*hidden, *await units.divided_by_backup(self._client, selected, left_out, point.groups)]
+        )
         if self._mirrors:
             backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")
         if point.hidden_groups:

@@ -88,13 +88,6 @@ QUEUE_INEXACT: Final = Kind(
 APPLICATION_WHOLE: Final = Kind(
     "application-whole", _NOTICE, "the Streams application {group} resumes from the backup, with its state"
 )
-APPLICATION_DIVIDED: Final = Kind(
-    "application-divided",
-    _WARNING,
-    "only a part of the Streams application {group} goes back to the backup, without {topics}: it may "
-    "repeat or lack results, and if its offsets and its state no longer belong together, it stops and says "
-    "how to go on",
-)
 CONNECTOR_REWOUND: Final = Kind(
     "connector-rewound",
     _WARNING,

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
+from streamkeep.durability import Durability, weakenings
 from streamkeep.mirror.planning import settings_in
 from streamkeep_common.findings import Finding, listed
 from streamkeep_common.holds import hold_of
@@ -160,6 +161,16 @@ def topic_findings(
             yield findings.RENAMED(topic=name)
         if TopicSettings.of(saved.settings).compacts and any(each.end_offset for each in point.partitions):
             yield findings.NOT_COMPACTED(topic=name)
+
+
+def durability_findings(
+    backup: StoredBackup, names: Mapping[str, str], copies: Mapping[str, Durability]
+) -> Iterator[Finding]:
+    """Yield the topics that get fewer replicas than they had. An earlier release recorded only overrides."""
+    for name, copy in sorted(copies.items()):
+        _, saved = next(_topics(backup, {names[name]}))
+        in_sync = saved.min_insync_replicas or int(saved.settings.get("min_insync_replicas", "0"))
+        yield from weakenings(name, Durability(saved.replication_factor, in_sync), copy)
 
 
 def retention_findings(

@@ -18,6 +18,7 @@ from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
 from streamkeep.client import Client
+from streamkeep.durability import durability_of
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.copying.acls import ACLS_AT_A_TIME
 from streamkeep.mirror.logs.appending import MirrorAppends
@@ -136,13 +137,15 @@ class _Restore:
         for name, source in names.items():
             new = plans.new_topic(stored, source, name, self._link, starts=starts[name])
             self._wanted[name] = new if is_tiered else plans.without_tier(new)
-        await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
+        copies = await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
         level = (await admin_of(client).describe_cluster()).feature_level
         now_ms, same = client.clock.now_ms(), [name for name in names if names[name] == name]
+        renamed = set(names.values()).difference(same)
         report.details += [
             *plans.topic_findings(stored, names, now_ms, latest=latest, is_tiered=is_tiered),
             *(findings.REPLACED(topic=each) for each in self._empty),
-            *(await units.affected_by_restore(client, self._backup, same, report.groups) if same else ()),
+            *plans.durability_findings(stored, names, copies),
+            *await units.affected_by_restore(client, self._backup, same, renamed),
             *plans.retention_findings(stored, names, is_recorded=level >= BUCKET_RECOVERY_FEATURE_LEVEL),
         ]
         return pieces
@@ -215,7 +218,10 @@ class _Restore:
                 lambda each: loading.run(each, partitions[each], self._source(each), pieces[each]), partitions
             )
         report.missing += skipped
-        found = (self._skipped(*each) for each in skipped.items())
+        found = [self._skipped(*each) for each in skipped.items()]
+        # Brokers may have come or gone since the plan, and an empty topic may have been created again.
+        copies = {each.name: durability_of(each) for each in topics}
+        found += plans.durability_findings(self._backup.stored, self._names, copies)
         report.details += [each for each in found if each not in report.details]
         changes = [change_to(TOPIC_PROMOTING, each) for each in copying]
         for topic, change in zip(copying, changes, strict=True):

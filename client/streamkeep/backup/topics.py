@@ -11,7 +11,8 @@ from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_s
 from streamkeep.admin.settings import overrides_in
 from streamkeep.backup.plans import taken_error
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import admin_of, offsets_of
+from streamkeep.durability import Durability, durability_of
+from streamkeep.mirror.catalog import admin_of, describe_topics, offsets_of
 from streamkeep.mirror.operations.plans import change_to
 from streamkeep.mirror.operations.steps import apply
 from streamkeep.mirror.progress.points import partitions_in
@@ -28,15 +29,27 @@ async def with_records(client: Client, topics: Collection[TopicInfo]) -> list[To
     return [each for each in topics if each.name in used]
 
 
-async def check_topics(client: Client, wanted: Sequence[NewTopic], empty: Mapping[str, TopicInfo]) -> None:
-    """Raise the error with which the cluster would refuse one of these mirrors."""
+async def check_topics(
+    client: Client, wanted: Sequence[NewTopic], empty: Mapping[str, TopicInfo]
+) -> dict[str, Durability]:
+    """Raise the error with which the cluster would refuse one of these mirrors, or return what each gets."""
     admin = admin_of(client)
-    for error in (await admin.create_topics(wanted, validate_only=True)).outcomes.failed.values():
+    outcomes = (await admin.create_topics(wanted, validate_only=True)).outcomes
+    for error in outcomes.failed.values():
         if not isinstance(error, TopicExistsError):  # the caller knows which exist
             raise error
     for new in (each for each in wanted if each.name in empty):
         if len(empty[new.name].partitions) > new.partitions:
             await admin.delete_topic(new.name, validate_only=True)
+    return await _durabilities(client, outcomes.failed) | {
+        name: Durability(each.replication_factor, each.min_insync_replicas)
+        for name, each in outcomes.succeeded.items()
+    }
+
+
+async def _durabilities(client: Client, names: Collection[str]) -> dict[str, Durability]:
+    found = await describe_topics(client, lambda each: each.name in names) if names else {}
+    return {name: durability_of(each) for name, each in found.items()}
 
 
 async def create_topics(client: Client, wanted: Sequence[NewTopic], empty: Mapping[str, TopicInfo]) -> None:

@@ -1,4 +1,4 @@
-"""Tells which Streams applications and connectors a backup divides, and which a restore affects."""
+"""Tells what a backup or a restore divides, and which applications and connectors a restore affects."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from functools import partial
 
 from streamkeep.applications import (
     CONNECT_OFFSETS_TOPIC,
-    Application,
     Connector,
     Rows,
     find_applications,
@@ -17,32 +16,34 @@ from streamkeep.applications import (
 from streamkeep.backup import findings
 from streamkeep.backup.archive import Backup
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import describe_topics
-from streamkeep_common.findings import Finding, listed
+from streamkeep.companions import Selection, missing_companions
+from streamkeep.mirror.catalog import admin_of, describe_topics
+from streamkeep.mirror.selections import without_unused_registry
+from streamkeep_common.findings import Finding, messages
 from streamkeep_common.mirroring import is_being_restored
+from streamkeep_common.topics import SCHEMAS_TOPIC, STREAMS_SUFFIXES, is_internal
+from streamkeep_proto.v1.backup_pb2 import StoredBackup
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint
 
 
 async def divided_by_backup(
-    client: Client, selected: Collection[str], left_out: Collection[str]
+    client: Client, selected: Collection[str], left_out: Collection[str], groups: Iterable[GroupPoint]
 ) -> list[str]:
-    """Return a warning for each application of which a backup has some topics, but not all."""
+    """Return a warning for everything that belongs with the selected topics, but is left out."""
     found = await find_applications({*selected, *left_out}, partial(read_from, client)) if left_out else []
-    return [
-        f"the backup has only a part of the Streams application {each.name}, without {listed(lacking)}"
-        for each in found
-        if (lacking := each.topics.intersection(left_out)) and not each.topics.isdisjoint(selected)
-    ]
+    others = await without_unused_registry(client, set(left_out))
+    return messages(missing_companions(Selection(set(selected), others, found), groups))
 
 
 async def affected_by_restore(
-    client: Client, backup: Backup, restored: Collection[str], groups: Collection[str]
+    client: Client, backup: Backup, restored: Collection[str], renamed: Collection[str]
 ) -> list[Finding]:
-    """Name each application and connector, of the cluster or the backup, that uses these topics or groups."""
+    """Name what belongs with these topics but is not restored, and each application and connector, of the
+    cluster or the backup, that uses them. The topics in `renamed` get other names.
+    """
     described = await describe_topics(
-        client,
-        lambda each: (
-            each.name.endswith((".about", ".offsets", ".state", ".keyed")) or each.name.startswith("__")
-        ),
+        client, lambda each: each.name.endswith(STREAMS_SUFFIXES) or is_internal(each.name)
     )
     readable = {name for name, each in described.items() if not is_being_restored(each.mirror)}
 
@@ -50,21 +51,28 @@ async def affected_by_restore(
         return {**await backup.rows(topic), **(await read_from(client, topic) if topic in readable else {})}
 
     names = {*described, *backup.info.topics, *backup.stored.scope.left_out}
+    taken, applications = set(restored), await find_applications(names, read) if restored else []
+    others = names.union(*(each.topics for each in applications)) - taken
+    if not await _lacks_schemas(client, backup.stored, described.get(SCHEMAS_TOPIC)):
+        others.discard(SCHEMAS_TOPIC)
+    selection = Selection(taken, others, applications, set(renamed) - {SCHEMAS_TOPIC})
     return [
-        *_of_applications(await find_applications(names, read), set(restored), groups),
-        *_of_connectors(await find_connectors(names, read), set(restored)),
+        *missing_companions(selection, backup.stored.point.groups),
+        *(findings.APPLICATION_WHOLE(group=each.name) for each in applications if each.topics <= taken),
+        *_of_connectors(await find_connectors(names, read) if restored else (), taken),
     ]
 
 
-def _of_applications(
-    found: Iterable[Application], restored: set[str], groups: Collection[str]
-) -> Iterator[Finding]:
-    for each in found:
-        if each.name in groups or not restored.isdisjoint(each.topics):
-            others = sorted(each.topics - restored)
-            yield from (findings.APPLICATION_DIVIDED(group=each.name, topic=topic) for topic in others)
-            if not others:
-                yield findings.APPLICATION_WHOLE(group=each.name)
+async def _lacks_schemas(client: Client, backup: StoredBackup, registry: TopicInfo | None) -> bool:
+    """Return whether the backup's cluster may have had schemas, and `registry` is not their topic."""
+    for point, saved in zip(backup.point.topics, backup.topics, strict=True):
+        if point.topic == SCHEMAS_TOPIC:
+            origin_id = None if registry is None else registry.mirror.origin_id or registry.topic_id
+            return origin_id != saved.origin_id and any(each.end_offset for each in point.partitions)
+    if SCHEMAS_TOPIC not in backup.scope.left_out:
+        return False
+    cluster = await admin_of(client).describe_cluster()
+    return registry is None or cluster.cluster_id != backup.point.cluster_id
 
 
 def _of_connectors(found: Iterable[Connector], restored: set[str]) -> Iterator[Finding]:

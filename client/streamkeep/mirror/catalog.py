@@ -45,6 +45,8 @@ class Catalog:
     def __init__(self, client: Client, selects: Callable[[TopicListing], bool]) -> None:
         self._client = client
         self._selects = selects
+        self.unselected: set[str] = set()
+        """The names of the cluster's other topics, as of the last `read`."""
         self._topics = Topics("", {})
         self._version = ("", 0, 0)
         self._expires_s = float("-inf")
@@ -63,17 +65,28 @@ class Catalog:
         )
         version = (metadata.cluster_id, metadata.cluster_epoch, metadata.metadata_index)
         if version != self._version or client.clock.monotonic() >= self._expires_s:
-            self._topics = Topics(metadata.cluster_id, await describe_topics(client, self._selects))
+            names, self.unselected = await _list_topics(client, self._selects)
+            self._topics = Topics(metadata.cluster_id, await _describe(client, names))
             self._version, self._expires_s = version, client.clock.monotonic() + MAX_AGE_S
         return self._topics
 
 
 async def describe_topics(client: Client, selects: Callable[[TopicListing], bool]) -> dict[str, TopicInfo]:
     """Describe the non-internal topics for which `selects` is true, sorted by name."""
-    admin = admin_of(client)
-    names = [each.name for each in await admin.list_topics() if not each.internal and selects(each)]
+    names, _ = await _list_topics(client, selects)
+    return await _describe(client, names)
+
+
+async def _list_topics(client: Client, selects: Callable[[TopicListing], bool]) -> tuple[list[str], set[str]]:
+    """Return the names of the selected topics and of the others, without the internal ones."""
+    topics = [each for each in await admin_of(client).list_topics() if not each.internal]
+    names = [each.name for each in topics if selects(each)]
+    return names, {each.name for each in topics}.difference(names)
+
+
+async def _describe(client: Client, names: list[str]) -> dict[str, TopicInfo]:
     topics = {}
-    for topic in await admin.describe_topics(names) if names else ():
+    for topic in await admin_of(client).describe_topics(names) if names else ():
         if not topic.error.code:
             topics[topic.name] = topic
         elif not isinstance(error := from_proto(topic.error), UnknownTopicError):

@@ -6,13 +6,14 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Final
 
+from streamkeep import companions, durability
 from streamkeep_common.findings import Finding, Kind, Severity
 
 _LEAVE_OUT: Final = "Correct that, or leave it out by listing only the other topics with --topic."
 LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 LINK_USER: Final = "the link's user"
 
-KINDS: Final[dict[str, Kind]] = {}
+KINDS: Final[dict[str, Kind]] = {each.code: each for each in (*companions.KINDS, *durability.KINDS)}
 
 
 def _error(code: str, template: str, advice: str = LINK_ADVICE) -> Kind:
@@ -65,6 +66,17 @@ SOURCE_REBUILT = _error(
     "and deletions nor any ACLs",
     "In the source, create the ACLs again, and then set each topic's settings or unset its retention_bytes.",
 )
+DEFAULTS_DIFFER = _warning(
+    "defaults-differ",
+    "the default for {item} is {theirs} in the source, but {ours} in the destination, whose new topics get "
+    "that value; `streamctl cluster defaults` changes it",
+)
+DEFAULTS_UNKNOWN = _notice("defaults-unknown", "ACLs kept the drill from comparing the clusters' defaults")
+HOLD_NOT_COPIED = _warning(
+    "hold-not-copied",
+    "the mirrors of {topics} lack their sources' hold on deletion, which needs a current link and feature "
+    "level 17 in the destination; once promoted they obey their retention settings, so check those",
+)
 TIER_ENDS = _warning(
     "tier-ends",
     "the destination has no bucket, or tier=off, for the tiered {topics}: its disks must hold all their "
@@ -87,7 +99,8 @@ RECORDS_EXTRA = _error("records-extra", "the mirrors have records that the sourc
 RECORDS_DIFFER = _error(
     "records-differ",
     "the records differ in {partitions}{how}",
-    "Delete those mirror topics, so that the link copies them again.",
+    "If the source is right, delete those mirror topics, so that the link copies them again. If it has lost "
+    "records, the mirrors may be their only copy: export them first, or fail over.",
 )
 RECORDS_LEFT_OUT = _warning(
     "records-left-out",
@@ -106,6 +119,11 @@ SOURCE_IS_MIRROR = _warning(
 MIRROR_CUT = _warning(
     "mirror-cut", "the link had cut or emptied {partitions}, so records of any age may be missing there"
 )
+RECORDS_DIVERGED = _warning(
+    "records-diverged",
+    "the link has truncated {topic} earlier, as it does when the source loses records; look for those in "
+    "{item}",
+)
 POINT_MISSING = _error(
     "point-missing",
     "the link has stored no restore point for {topics}, so the copy is incomplete and may be inconsistent "
@@ -123,6 +141,11 @@ GROUP_AHEAD = _warning(
     "group {group} has read further in the mirrors than in the source, and would skip {ranges}; unless it "
     "has processed them, run `streamctl group reset {name} {reset}` in the destination",
     "Reset it, or add --keep-ahead (in Python, keep_ahead=True) if it has processed them there.",
+)
+GROUP_WAS_AHEAD = replace(
+    GROUP_AHEAD,
+    template="the failover left group {group} beyond {ranges}; unless it had processed them or has been "
+    "reset since, run `streamctl group reset {name} {reset}` in the destination",
 )
 GROUP_BLOCKED = _warning(
     "group-blocked",
@@ -176,9 +199,6 @@ QUEUE_KEPT = _warning(
     "queue-kept",
     "the queues {groups} keep the state that they have in the destination, where workers have finished jobs; "
     "jobs that were finished only in the source run again, and a pause is not copied",
-)
-DEAD_LETTERS_APART = _warning(
-    "dead-letters-apart", "the dead letters in {topics} do not move with their queues"
 )
 
 # --- access ---
@@ -259,6 +279,11 @@ CONNECTORS_RESUME = _warning(
     "connectors resume at the restore point. A PostgreSQL source that had read further stops, and names the "
     "command that copies its tables again",
 )
+RETENTION_HELD = _warning(
+    "retention-held",
+    "{topics} keep their hold on deletion; to end it, run `streamctl backup apply-retention` in the "
+    "destination",
+)
 ALREADY_CUT = _warning(
     "already-cut",
     "an interrupted failover has already truncated {topics} and set the groups' offsets; any records that it "
@@ -328,7 +353,7 @@ REHEARSAL_FAILED = _error("rehearsal-failed", "the rehearsal failed: {why}")
 
 FOLLOWED: Final = frozenset(
     {PARTITIONS_DIFFER, SETTING_DIFFERS, RECORDS_BEHIND, RECORDS_EXTRA, DELETION_BEHIND, ACL_DIFFERS}
-    | {GROUP_DIFFERS, GROUP_AHEAD, QUEUE_DIFFERS}
+    | {GROUP_DIFFERS, GROUP_AHEAD, QUEUE_DIFFERS, HOLD_NOT_COPIED}
 )
 """The differences that also appear for a moment while a link follows a change of its source."""
 

@@ -10,6 +10,7 @@ has one partition, with these keys:
   status       a StoredStatus       acls        a CopiedAcls
   comparison   a StoredComparison
   pending/TOPIC  a StoredPoint that a tiered mirror has yet to reach, until its first one is stored
+  ahead/TOPIC    a StoredComparison with the groups that a failover left ahead; its time is the point's asked_ms
 Readers ignore other keys. The group commits an offset for each mirror partition, whose metadata is a
 MirrorCheckpoint in base64.
 

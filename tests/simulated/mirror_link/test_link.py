@@ -357,6 +357,7 @@ def test_records_that_the_source_lost_in_an_unclean_election_are_saved_and_cut(r
         assert await regions.west.values("t") == [numbered(0, 5) + [b"new"] * rewritten]
         assert await regions.west.values("t.diverged") == [numbered(5, 10)]
         await status_of(regions, "t", state="copying", cuts=1)
+        assert "look for those in t.diverged" in str((await regions.west.admin.failover("dr")).warnings)
 
     play(story, brokers=3)
 

@@ -46,6 +46,28 @@ def test_a_first_copy_leaves_the_other_topics_protected_and_then_joins_their_poi
     play(story, brokers=2)
 
 
+def test_a_resumed_topic_leaves_the_others_protected_while_it_catches_up():
+    async def story(regions):
+        east, west, config = regions.east, regions.west, regions.config("payments", "history")
+        for topic in config.topics:
+            await east.admin.create_topic(topic, partitions=1, replication_factor=1)
+        await regions.run_link(config)
+        await west.admin.pause_mirror("dr", ["history"])
+        await regions.sleep(3)
+        for _ in range(RECORDS):
+            await east.write("history", [east.cluster.rng.randbytes(RECORD_BYTES)])
+        await read_a_record_a_second(east)
+        await west.admin.resume_mirror("dr", ["history"])
+        await regions.sleep(10)
+        history, payments = (await west.admin.describe_mirror("dr")).topics
+        assert payments.lag_s < 3 and history.lag_s > 10
+        assert "point-older history" in said(await regions.operate(fail_over, config, dry_run=True))
+        await regions.caught_up(config)
+        assert "point-older history" not in said(await regions.operate(fail_over, config, dry_run=True))
+
+    play(story, brokers=2)
+
+
 @pytest.mark.parametrize("policy", ["delete", "compact,delete"])
 def test_a_comparison_goes_on_after_broken_connections_and_when_retention_overtakes_it(policy):
     async def story(regions):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from streamkeep import companions
+from streamkeep.durability import durability_of, weakenings
 from streamkeep.mirror import codes, planning
 from streamkeep.mirror.comparison.facts import Facts, Groups, group_offsets_in
-from streamkeep.mirror.comparison.stored import stored_findings
+from streamkeep.mirror.comparison.stored import left_ahead, stored_findings
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.points import first_offsets, left_out, partitions_of, voided_partitions
 from streamkeep.mirror.progress.state import LinkState
@@ -29,6 +31,7 @@ _UNCOPIED = {
     **dict.fromkeys((State.CREATING, State.MISSING, State.CONFLICT), codes.TOPIC_NOT_COPIED),
     **dict.fromkeys((State.STOPPED, State.SOURCE_GONE, State.UNSELECTED, State.PAUSED), codes.TOPIC_STOPPED),
 }
+_OF_OTHER_TOPICS = (codes.SCHEMAS_NOT_COPIED, *companions.KINDS)
 
 
 def compare(state: LinkState, topics: Mapping[str, TopicInfo], facts: Facts | None = None) -> list[Finding]:
@@ -48,7 +51,12 @@ def compare(state: LinkState, topics: Mapping[str, TopicInfo], facts: Facts | No
         if state.control_of(each).is_paused and states[name][0] != State.PROMOTING:
             states[name] = State.PAUSED, ""
     of_topics = [each for name in sorted(states) for each in _of_topic(name, *states[name])]
-    return [*of_topics, *_of_points(state, list(mirrors.values())), *found]
+    return [
+        *of_topics,
+        *_of_points(state, list(mirrors.values())),
+        *found,
+        *left_ahead(state, topics.values()),
+    ]
 
 
 def differences(state: LinkState, facts: Facts) -> list[Finding]:
@@ -56,6 +64,7 @@ def differences(state: LinkState, facts: Facts) -> list[Finding]:
     followed = group_offsets_in(*(each.point for each in state.points.values()))
     return [
         *(each for plan in facts.plans.values() for each in _of_settings(plan)),
+        *companions.missing_companions(facts.selection, facts.latest.groups),
         *_of_logs(facts),
         *_of_old_sources(facts),
         *of_groups(facts.due, facts.latest, facts.groups, followed),
@@ -74,7 +83,7 @@ def concerning(topics: Collection[str], findings: Iterable[Finding]) -> list[Fin
     return [
         each
         for each in findings
-        if not topics or each.topic in (None, *topics) or each.kind is codes.SCHEMAS_NOT_COPIED
+        if not topics or each.topic in (None, *topics) or each.kind in _OF_OTHER_TOPICS
     ]
 
 
@@ -135,6 +144,9 @@ def _of_settings(plan: TopicPlan) -> Iterator[Finding]:
     yield from (codes.SETTING_UNMAPPED(topic=name, item=each) for each in source.unmapped_settings)
     if source.settings.get("tier") == "on" and not planning.is_tiered(mirror):
         yield codes.TIER_ENDS(topic=name)
+    if source.hold.cause and not mirror.deletion_hold.cause:
+        yield codes.HOLD_NOT_COPIED(topic=name)
+    yield from weakenings(name, source.durability, durability_of(mirror))
 
 
 def _of_logs(facts: Facts) -> Iterator[Finding]:

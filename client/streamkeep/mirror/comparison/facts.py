@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from streamkeep.companions import Selection
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.planning import TopicPlan
 from streamkeep.topic_partition import TopicPartition
@@ -47,6 +48,7 @@ class Facts:
     retained_from: Mapping[TopicPartition, int] = field(default_factory=dict)
     """Where a mirror begins later than its source, the source's first record that has not expired."""
     groups: Groups
+    selection: Selection = field(default_factory=Selection)
     old_sources: RestorePoint = field(default_factory=RestorePoint)
     """The ends of the promoted topics' sources that are still writable."""
     access: tuple[Access, Access] | None = None

@@ -31,9 +31,13 @@ async def gather(
     due: RestorePoint,
     take_latest: Callable[[], Awaitable[RestorePoint]],
     reads_access: bool,
+    topics: Collection[str] = (),
 ) -> Facts:
-    """Read the destination, and then the source with `take_latest`. `due` is an earlier reading of it."""
-    mirrors = {name: each.pair[1] for name, each in plans.items() if each.pair is not None}
+    """Read the destination, and then the source with `take_latest`. `due` is an earlier reading of it.
+    Only `topics` are read, if any are given.
+    """
+    wanted = {name: each for name, each in plans.items() if not topics or name in topics}
+    mirrors = {name: each.pair[1] for name, each in wanted.items() if each.pair is not None}
     checkpoints = await read_checkpoints(destination, config.name, state, mirrors.values())
     starts = await offsets_of(destination, checkpoints, "earliest")
     ends = await offsets_of(destination, checkpoints, "latest")
@@ -47,7 +51,9 @@ async def gather(
         if each in copied and point.log_start_offset < copied[each].start:
             offset = await _first_retained(source, each, mirrors[each.topic], destination.clock.now_ms())
             retained_from[each] = copied[each].start if offset is None else offset
-    old = [each.source for each in plans.values() if each.source is not None and each.may_grow]
+    old = [each.source for each in wanted.values() if each.source is not None and each.may_grow]
+    unmoved = {name for name, each in plans.items() if each.source is not None and not each.is_promoted}
+    staying = unmoved - wanted.keys() - {SCHEMAS_TOPIC}  # A mirror of the registry serves its schemas too.
     facts = Facts(
         config=config,
         plans=plans,
@@ -56,6 +62,7 @@ async def gather(
         copied=copied,
         retained_from=retained_from,
         groups=groups,
+        selection=await source.selection(unmoved - staying, staying, {it.group for it in latest.groups}),
         old_sources=await source.take_point(old) if old else RestorePoint(),
     )
     if not reads_access:

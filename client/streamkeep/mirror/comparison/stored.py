@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
+from streamkeep import companions
 from streamkeep.mirror import codes
 from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.findings import Finding, Kind, Severity
@@ -54,9 +56,19 @@ def stored_findings(state: LinkState, topics: Mapping[str, TopicInfo]) -> list[F
     def still_applies(finding: Finding) -> bool:
         if finding.kind is codes.SOURCE_GROWING:
             return finding.topic in topics.keys() - mirrors
-        return bool(mirrors) if finding.topic is None else finding.topic in mirrors
+        is_of_link = finding.topic is None or finding.kind in companions.KINDS
+        return bool(mirrors) if is_of_link else finding.topic in mirrors
 
     return list(filter(still_applies, map(_from_stored, state.comparison.findings)))
+
+
+def left_ahead(state: LinkState, topics: Iterable[TopicInfo]) -> Iterator[Finding]:
+    """Yield the groups that were ahead when a failover promoted these topics, which no offset shows later."""
+    for topic in (each for each in topics if each.mirror.state not in MIRROR_STATES):
+        stored, point = state.ahead.get(topic.name), state.point_of(topic)
+        if stored is not None and point is not None and stored.time_ms == point.asked_ms:
+            for each in map(_from_stored, stored.findings):
+                yield replace(each, kind=codes.GROUP_WAS_AHEAD) if each.kind is codes.GROUP_AHEAD else each
 
 
 def _from_stored(stored: StoredFinding) -> Finding:

@@ -21,6 +21,7 @@ from streamkeep.admin.mirror_topics import (
     create_mirror,
 )
 from streamkeep.mirror import codes, planning
+from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.comparison.compare import differences, lasting
 from streamkeep.mirror.comparison.facts import Facts
 from streamkeep.mirror.comparison.gathering import gather, mark_unused_registry
@@ -59,6 +60,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.findings import Severity, messages
+from streamkeep_common.image.features import HOLD_FEATURE_LEVEL
 from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -115,6 +117,7 @@ class Leader:
         self._growing: set[str] = set()
         self._first_topics: set[str] | None = None
         self._no_bucket_until_s = float("-inf")
+        self._knows_holds = False
         self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
@@ -206,6 +209,10 @@ class Leader:
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
+        pairs = filter(None, (each.pair for each in plans.values()))
+        if not self._knows_holds and any(planning.hold_change(*each) is not None for each in pairs):
+            cluster = await admin_of(self._client).describe_cluster()
+            self._knows_holds = cluster.feature_level >= HOLD_FEATURE_LEVEL
         for _ in range(2):  # A mirror that the first pass has created is tiered in the second.
             has_changed = False
             for name, plan in plans.items():
@@ -250,12 +257,18 @@ class Leader:
         has_grown = source.partitions > len(mirror.partitions)
         if has_grown:
             await add_mirror_partitions(self._client, mirror.name, mirror.mirror.version, source.partitions)
-        if planning.has_lost_settings(source, mirror):
-            return has_grown
-        changed, unset = planning.setting_changes(source, mirror)
-        if changed or unset:
-            await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
-        return await self._follow_tier(source, mirror) or has_grown or bool(changed or unset)
+        return await self._follow_settings(source, mirror) or has_grown
+
+    async def _follow_settings(self, source: SourceTopic, mirror: TopicInfo) -> bool:
+        """Copy the settings and the hold in one change, so that no failover finds one without the other."""
+        has_lost = planning.has_lost_settings(source, mirror)
+        changed, unset = ({}, []) if has_lost else planning.setting_changes(source, mirror)
+        hold = planning.hold_change(source, mirror) if self._knows_holds else None
+        if is_due := bool(changed or unset) or hold is not None:
+            await alter_mirror_settings(
+                self._client, mirror.name, mirror.mirror.version, changed, unset, hold=hold
+            )
+        return (not has_lost and await self._follow_tier(source, mirror)) or is_due
 
     async def _follow_tier(self, source: SourceTopic, mirror: TopicInfo) -> bool:
         """Tier the mirror of a tiered topic, and return whether that was a change. Only trying shows whether
@@ -303,7 +316,7 @@ class Leader:
             known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
             self._deleted_below = {each: found.checkpoint.intact_from for each, found in known.items()}
             records: dict[str, Message] = {}
-            if (complete := self._pending.pop_complete(progress, self._new_topics(mirrors))) is not None:
+            if (complete := self._pending.pop_complete(progress, self._joining_topics(mirrors))) is not None:
                 parts = stored_points(complete, mirrors, self._config)
                 for source, mirror in self._copying():
                     # Without its bucket, a rebuilt log begins where its disks do.
@@ -317,13 +330,16 @@ class Leader:
                 status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
                 self._has_stored.set()
 
-    def _new_topics(self, mirrors: Mapping[str, TopicInfo]) -> set[str]:
-        """Return the topics whose first copy must not hold up the mirrors that have a restore point.
+    def _joining_topics(self, mirrors: Mapping[str, TopicInfo]) -> set[str]:
+        """Return the topics that must not hold up the others while they catch up, because the latest restore
+        point lacks them anyway: they are new, or were paused.
 
         The registry's topic is never one of them, because the others' records need its schemas.
         """
-        new = {name for name, each in mirrors.items() if self._destination.state.point_of(each) is None}
-        return new - {SCHEMAS_TOPIC} if len(new) < len(mirrors) else set()
+        points = {name: self._destination.state.point_of(each) for name, each in mirrors.items()}
+        asked_ms = {name: 0 if each is None else each.asked_ms for name, each in points.items()}
+        latest_ms = max(asked_ms.values(), default=0)
+        return {name for name, each in asked_ms.items() if each < latest_ms} - {SCHEMAS_TOPIC}
 
     def _upload_limits(self, mirrors: Mapping[str, TopicInfo]) -> dict[str, Message]:
         """Return the records that let tiered mirrors upload during their first copy, which might otherwise

@@ -32,6 +32,7 @@ from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
+    AuthorizationFailedError,
     GroupNotEmptyError,
     StreamkeepError,
     UnknownGroupError,
@@ -115,6 +116,7 @@ async def drill(
     report.add(
         await unselected_groups(config, source, list((await namesakes(source, survey.mirrors)).values()))
     )
+    report.add(await _different_defaults(source, destination))
     compared = await record_differences(source, destination, survey.mirrors, stored.state, on_progress)
     report.add(filter(None, compared.values()))
     unknown = partitions_in(survey.mirrors).keys() - compared.keys()
@@ -123,6 +125,18 @@ async def drill(
     if not dry_run:
         await _Rehearsal(config, source, destination, report, progress).run()
     return report
+
+
+async def _different_defaults(source: Client, destination: Client) -> list[Finding]:
+    try:
+        theirs, ours = [await admin_of(each).describe_topic_settings() for each in (source, destination)]
+    except AuthorizationFailedError:
+        return [codes.DEFAULTS_UNKNOWN()]
+    return [
+        codes.DEFAULTS_DIFFER(item=name, theirs=each.value, ours=ours[name].value)
+        for name, each in theirs.items()
+        if name in ours and each.value != ours[name].value
+    ]
 
 
 class _Rehearsal:

@@ -17,15 +17,19 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 
+from google.protobuf.message import Message
+
+from streamkeep import companions
 from streamkeep.client import Client
 from streamkeep.mirror import codes
-from streamkeep.mirror.catalog import for_each, offsets_of, topics_of_link, with_retries
+from streamkeep.mirror.catalog import admin_of, for_each, offsets_of, topics_of_link, with_retries
 from streamkeep.mirror.comparison.compare import compare, concerning, of_groups
 from streamkeep.mirror.comparison.facts import group_offsets_in
 from streamkeep.mirror.comparison.gathering import read_groups
+from streamkeep.mirror.comparison.stored import left_ahead, to_stored
 from streamkeep.mirror.config import check_link_name
 from streamkeep.mirror.logs.appending import Appender, MirrorAppends
-from streamkeep.mirror.logs.diverged import LogReader, Tail, find_tail, is_commit_marker
+from streamkeep.mirror.logs.diverged import LogReader, Tail, diverged_topic, find_tail, is_commit_marker
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.groups import move_groups
 from streamkeep.mirror.operations.plans import Report, change_to, refuse
@@ -47,6 +51,7 @@ from streamkeep.mirror.operations.truncation import (
 )
 from streamkeep.mirror.progress.points import partitions_in, partitions_of, point_of_partition
 from streamkeep.mirror.progress.state import (
+    AHEAD,
     USED,
     LinkState,
     read_checkpoints,
@@ -54,12 +59,15 @@ from streamkeep.mirror.progress.state import (
     state_writer,
     store,
 )
+from streamkeep.mirror.selections import Selections
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
 from streamkeep_common.findings import Finding
+from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable
+from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_TAIL,
@@ -68,6 +76,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TOPIC_WRITABLE,
     TopicState,
 )
+from streamkeep_proto.v1.mirror_state_pb2 import StoredComparison
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
@@ -107,8 +116,17 @@ async def failover(
         compared = [each for each in compare(state, of_link) if each.kind is not codes.GROUP_AHEAD]
         if not mirrors:
             report.add(each for each in concerning(topics, compared) if each.kind in codes.WITHOUT_MIRROR)
+            report.add(left_ahead(state, selected))
             return report
-        compared += await _groups_ahead(destination, mirrors, state)
+        point = _merged_point(mirrors, state)
+        if topics:
+            moving = {None, *(each.group for each in point.groups)}
+            compared = [
+                each for each in compared if each.kind not in companions.KINDS or each.group in moving
+            ]
+        compared += await _groups_ahead(destination, point)
+        compared += await _divided(destination, of_link, set(report.topics), point)
+        compared += await _diverged(destination, report.topics, state)
         report.add(plans.failover_findings(concerning(topics, compared), state, mirrors))
         report.add(plans.unfinished_copies(of_link.values(), state, mirrors))
         report.add(await kafka_failover_findings(destination, mirrors, state))
@@ -124,10 +142,31 @@ async def failover(
     )
 
 
-async def _groups_ahead(destination: Client, mirrors: Sequence[TopicInfo], state: LinkState) -> list[Finding]:
+def _merged_point(mirrors: Sequence[TopicInfo], state: LinkState) -> RestorePoint:
     point = RestorePoint()
     for stored in filter(None, map(state.point_of, mirrors)):
         point.MergeFrom(stored.point)
+    return point
+
+
+async def _divided(
+    destination: Client, of_link: Mapping[str, TopicInfo], moving: set[str], point: RestorePoint
+) -> Iterable[Finding]:
+    """Return what the command's own choice of topics divides. The link has stored what its file does."""
+    mirrors = {name for name, each in of_link.items() if each.mirror.state in MIRROR_STATES}
+    staying, groups = mirrors - moving - {SCHEMAS_TOPIC}, {each.group for each in point.groups}
+    selection = await Selections(destination).read(moving, staying, groups)
+    return companions.missing_companions(selection, point.groups)
+
+
+async def _diverged(destination: Client, topics: Collection[str], state: LinkState) -> list[Finding]:
+    """Name the topics from which the link has removed records, even if it has caught up since."""
+    cut = {diverged_topic(it.topic): it.topic for it in state.status.topics if it.cuts and it.topic in topics}
+    existing = await admin_of(destination).list_topics() if cut else []
+    return [codes.RECORDS_DIVERGED(topic=cut[it.name], item=it.name) for it in existing if it.name in cut]
+
+
+async def _groups_ahead(destination: Client, point: RestorePoint) -> list[Finding]:
     found = of_groups(point, point, await read_groups(destination, point), group_offsets_in(point))
     return [each for each in found if each.kind is codes.GROUP_AHEAD]
 
@@ -180,7 +219,7 @@ class Promotion:
             promoting = await self.stop_copying(uncut)
             state = await _final_state(self._client, self._link)
             cuts = await self.prepare(promoting, state, TOPIC_PROMOTING)
-            await self._remember_ends(promoting, state)
+            await self._remember(promoting, state)
             cut += await apply(self._client, promoting, cuts)
         self._progress("aborting open transactions and making the topics writable")
         ends = await self._close_logs(cut, skip)
@@ -272,6 +311,7 @@ class Promotion:
         self._report.point_time_ms = min(times_ms, default=None)
         self._report.partitions = [each.change for each in planned.values()]
         self._report.add(each for plan in planned.values() for each in plan.findings)
+        self._report.add(codes.RETENTION_HELD(topic=it.name) for it in mirrors if it.deletion_hold.cause)
         self._report.add(await exposure_of_tails(self._client, planned))
         return planned
 
@@ -285,13 +325,20 @@ class Promotion:
         points = stored if self.source_groups is None else [self.source_groups]
         await self._set_groups(points, mirrors, state, self._report, dry_run=dry_run)
 
-    async def _remember_ends(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
-        """Store the offsets that are about to be cut, so that a repeated run also continues above them."""
-        ends, records = {each.topic_partition: each.end_offset for each in self._report.partitions}, {}
+    async def _remember(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
+        """Store the offsets that are about to be cut, so that a repeated run also continues above them, and
+        the groups that are ahead, so that it and the status still name them.
+        """
+        ends = {each.topic_partition: each.end_offset for each in self._report.partitions}
+        ahead = [each for each in self._report.details if each.kind is codes.GROUP_AHEAD]
+        records: dict[str, Message] = {}
         for topic in promoting:
             used = state.used_offsets(topic, [ends[each] for each in partitions_in([topic])])
             if used != state.used_offsets(topic):
                 records[USED + topic.name] = used
+            own = to_stored(each for each in ahead if each.topic == topic.name)
+            if (own or topic.name in state.ahead) and (point := state.point_of(topic)) is not None:
+                records[AHEAD + topic.name] = StoredComparison(time_ms=point.asked_ms, findings=own)
         if records:
             await store(self._client, self._link, records)
 

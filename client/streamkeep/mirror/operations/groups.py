@@ -55,15 +55,13 @@ async def move_groups(
         refuse(
             codes.rated((it for it in ahead if it.group not in moved), Severity.ERROR, {codes.GROUP_AHEAD})
         )
-    report.add([*failures, *_of_outcome(copied, points, by_name)])
+    report.add([*failures, *_of_outcome(copied)])
     groups = {group.group for point in points for group in point.groups}
     report.groups = sorted(groups.difference(copied.active, copied.failed))
     report.active_groups = copied.active
 
 
-def _of_outcome(
-    copied: CopiedGroups, points: Sequence[RestorePoint], moved: Collection[str]
-) -> Iterator[Finding]:
+def _of_outcome(copied: CopiedGroups) -> Iterator[Finding]:
     for kind, groups in (
         (codes.GROUP_ACTIVE, copied.active),
         (codes.GROUP_REWOUND, copied.rewound),
@@ -71,9 +69,6 @@ def _of_outcome(
         (codes.QUEUE_KEPT, copied.kept_queues),
     ):
         yield from (kind(group=each) for each in sorted(groups))
-    for each in (group for point in points for group in point.groups if group.queue_state.dead_letters_id):
-        if each.queue.dead_letters not in moved:
-            yield codes.DEAD_LETTERS_APART(topic=each.queue.dead_letters, group=each.group)
 
 
 async def _check_active(

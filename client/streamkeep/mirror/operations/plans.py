@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from streamkeep import companions
 from streamkeep.mirror import codes
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.progress.points import partitions_of, point_of_partition
@@ -105,6 +106,7 @@ class Report:
     def add(self, findings: Iterable[Finding]) -> None:
         """Add findings. Each replaces an earlier one with its code and subject, as after a retry."""
         self.details = list({codes.subject_of(each): each for each in (*self.details, *findings)}.values())
+        self.details.sort(key=lambda each: each.kind in companions.KINDS)  # What stays behind comes last.
         self.warnings = messages(self.details, Severity.WARNING, Severity.ERROR)
 
     @property
@@ -351,6 +353,8 @@ def judge_switchover(
     """
     # These are in no way made worse by the switchover.
     findings = codes.rated(findings, Severity.WARNING, {codes.TOPIC_MISSING, codes.SOURCE_GROWING})
+    # Excluding the registry is how an operator answers the refusal `schemas-not-copied`.
+    findings = codes.rated(findings, Severity.NOTICE, {companions.SCHEMAS_APART})
     new = sorted(set(compared).difference(moving))
     findings += (codes.TOPIC_NOT_COPIED(topic=each, why="it is newer than this command") for each in new)
     # A switchover reads the groups from the source itself, so it does not matter which the link can see.

@@ -92,12 +92,13 @@ class Survey:
             self.source,
             self.destination,
             state,
-            {name: each for name, each in plans.items() if not self.topics or name in self.topics},
+            plans,
             due=self.point,
             take_latest=take_point,
             reads_access=not config.source.is_kafka,
+            topics=self.topics,
         )
-        return concerning(self.topics, compare(state, topics, replace(facts, plans=plans)))
+        return concerning(self.topics, compare(state, topics, facts))
 
     async def _read_topics(self) -> tuple[dict[str, TopicPlan], dict[str, TopicInfo]]:
         """Return the plan of each topic, and the link's topics in the destination."""

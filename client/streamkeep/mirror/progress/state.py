@@ -34,7 +34,7 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
 )
 
 POINT, SEED, USED, CONTROL, STATUS, ACLS = "point/", "seed/", "used/", "control/", "status", "acls"
-PENDING, COMPARISON = "pending/", "comparison"
+PENDING, AHEAD, COMPARISON = "pending/", "ahead/", "comparison"
 
 TRANSACTION_TIMEOUT_MS = 10_000
 """The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
@@ -69,6 +69,7 @@ class LinkState:
     seeds: dict[str, EpochSeed] = field(default_factory=dict)
     used: dict[str, UsedOffsets] = field(default_factory=dict)
     controls: dict[str, TopicControl] = field(default_factory=dict)
+    ahead: dict[str, StoredComparison] = field(default_factory=dict)
     status: StoredStatus = field(default_factory=StoredStatus)
     acls: CopiedAcls = field(default_factory=CopiedAcls)
     comparison: StoredComparison = field(default_factory=StoredComparison)
@@ -143,6 +144,8 @@ class LinkState:
             self.used[key.removeprefix(USED)] = UsedOffsets.FromString(value)
         elif key.startswith(CONTROL):
             self.controls[key.removeprefix(CONTROL)] = TopicControl.FromString(value)
+        elif key.startswith(AHEAD):
+            self.ahead[key.removeprefix(AHEAD)] = StoredComparison.FromString(value)
         elif key == STATUS:
             self.status = StoredStatus.FromString(value)
         elif key == ACLS:

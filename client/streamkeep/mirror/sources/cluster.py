@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence, Set
 
 from streamkeep.client import Client
+from streamkeep.companions import Selection
+from streamkeep.durability import durability_of
 from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
 from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.logs.fetching import FrameFetcher
+from streamkeep.mirror.selections import Selections
 from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.routing import Asked, ask_leaders
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
+from streamkeep_common.holds import hold_of
 from streamkeep_common.image.access import Acl
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import KIB
@@ -54,6 +58,7 @@ class ClusterSource:
         self._config = config
         self._catalog = Catalog(client, lambda each: config.selects_topic(each.name))
         self._fetcher = FrameFetcher(client)
+        self._selections = Selections(client)
         self._point_broker = ""
 
     async def describe(self) -> SourceCluster:
@@ -74,6 +79,9 @@ class ClusterSource:
         raise_if_error(response.error)
         self._point_broker = address
         return response.point
+
+    async def selection(self, topics: Set[str], staying: Set[str], groups: Collection[str]) -> Selection:
+        return await self._selections.read(topics, (staying | self._catalog.unselected) - topics, groups)
 
     async def active_groups(self, groups: Collection[str]) -> list[str]:
         return await groups_with_members(self._client, groups)
@@ -160,5 +168,7 @@ def source_topic(topic: TopicInfo) -> SourceTopic:
         is_writable=mirror.state == TOPIC_WRITABLE,
         mirror_of=mirror.peer_cluster_id if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
         generation=mirror.generation,
+        durability=durability_of(topic),
+        hold=hold_of(topic),
         is_rebuilt=own == KEEP_EVERYTHING and any(it.leader_epoch >= LOST_EPOCHS for it in topic.partitions),
     )

@@ -4,12 +4,15 @@ Kafka.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from typing import NamedTuple, Protocol
 
+from streamkeep.companions import Selection
+from streamkeep.durability import Durability
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl
+from streamkeep_proto.v1.metadata_pb2 import DeletionHold
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
@@ -34,6 +37,8 @@ class SourceTopic(NamedTuple):
     """How many times a failover or a switchover has moved the topic's writers to another cluster."""
     is_rebuilt: bool = False
     """Whether it has only the settings that a rebuild of the cluster's metadata has given it."""
+    durability: Durability = Durability()
+    hold: DeletionHold = DeletionHold()
 
     @property
     def is_frozen(self) -> bool:
@@ -91,6 +96,12 @@ class Source(Protocol):
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
         """Take a restore point: a consistent snapshot of these topics' end offsets and of the committed
         offsets of the groups that the link copies.
+        """
+        ...
+
+    async def selection(self, topics: Set[str], staying: Set[str], groups: Collection[str], /) -> Selection:
+        """Describe a move of `topics` and `groups`, which leaves out the link's topics in `staying`, and all
+        that the link did not select at the last `describe`.
         """
         ...
 

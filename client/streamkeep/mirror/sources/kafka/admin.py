@@ -93,6 +93,7 @@ class KafkaTopic(NamedTuple):
     partitions: int
     problem: str
     """Why the topic cannot be read now, or ""."""
+    replicas: int
 
 
 class KafkaAdmin:
@@ -135,7 +136,12 @@ class KafkaAdmin:
         found = await self._results(futures, skip=(UnknownTopicError,))
         self._any_topic = next(iter(found), self._any_topic)
         return {
-            name: KafkaTopic(_id_bytes(each.topic_id), len(each.partitions), _problem_of(each))
+            name: KafkaTopic(
+                _id_bytes(each.topic_id),
+                len(each.partitions),
+                _problem_of(each),
+                min((len(it.replicas) for it in each.partitions), default=0),
+            )
             for name, each in found.items()
             if not each.is_internal
         }

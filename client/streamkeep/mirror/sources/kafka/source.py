@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from streamkeep.client import Client
+from streamkeep.companions import Selection
+from streamkeep.durability import Durability
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.sources.kafka.admin import KafkaAdmin
 from streamkeep.mirror.sources.kafka.comparing import Comparer
@@ -25,6 +27,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image.access import Acl
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.settings.topic import TopicSettings
 from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.groups_pb2 import TopicOffsets
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -55,10 +58,11 @@ class KafkaSource:
         names = filter(self._config.selects_topic, await self._admin.topic_names())
         found = await self._admin.topics([each for each in names if each not in _INTERNAL_TOPICS])
         configs, topics = await self._admin.configs(found), {}
-        for name, (topic_id, partitions, problem) in found.items():
+        for name, (topic_id, partitions, problem, replicas) in found.items():
             topic = SourceTopic(name, topic_id, topic_id, partitions, *settings_of(configs.get(name, ())))
             hidden = "" if name in configs else "Kafka does not let the link describe its configs"
-            topics[name] = topic._replace(problem=problem or hidden)
+            durability = Durability(replicas, TopicSettings.of(topic.settings).min_insync_replicas)
+            topics[name] = topic._replace(problem=problem or hidden, durability=durability)
         return SourceCluster(cluster_id, topics)
 
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
@@ -101,6 +105,9 @@ class KafkaSource:
                     )
             if by_topic:
                 point.groups.add(group=group, topics=by_topic.values())
+
+    async def selection(self, topics: Set[str], staying: Set[str], _groups: Collection[str], /) -> Selection:
+        return Selection(topics, staying)
 
     async def active_groups(self, groups: Collection[str]) -> list[str]:
         found = await self._groups()
