@@ -15,6 +15,7 @@ from streamkeep_broker.replication.next_step import ReplicaFacts, Step, next_ste
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier.elections import leaves_gap, needs_takeover, take_over
+from streamkeep_broker.tier.state import SETTLED
 from streamkeep_common.errors import CorruptLogError, StreamkeepError
 from streamkeep_common.image import BrokerImage, PartitionImage
 from streamkeep_common.seams import Clock
@@ -145,7 +146,7 @@ class ReplicaRunner:
     def _join_tier(self, partition: Partition) -> None:
         """Tell a replica that is about to lead what its records in the bucket imply."""
         tier = partition.tier
-        if tier is not None and tier.serves and tier.is_settled:
+        if tier is not None and tier.serves and tier.state in SETTLED:
             partition.log.advance_high_watermark(tier.pointer.end_offset)  # only committed records get there
             if leaves_gap(partition.log, tier.pointer):
                 self._reports.damaged(partition)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from streamkeep_broker.log.lookup import FoundOffset
+from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.replication.leadership_check import LeadershipCheck
 from streamkeep_broker.replication.leading.deletions import PendingDeletion
 from streamkeep_broker.replication.leading.leadership import Leadership
@@ -13,6 +14,7 @@ from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.positions import check_isolation
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
+from streamkeep_broker.tier.lookups import Lookups
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_common.errors import (
     InvalidRequestError,
@@ -150,10 +152,10 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
     if item.position == COMPACTED_END:
         return FoundOffset(log.compacted.compacted_end, -1, 0)
     if item.position == BY_TIMESTAMP:
-        found = await (partition.tier or log).find_timestamp(item.timestamp_ms, committed=committed)
+        found = await _lookups(partition).find_timestamp(item.timestamp_ms, committed=committed)
         return found if found is not None and found.offset < log.high_watermark else None
     if item.position == MAX_TIMESTAMP:
-        return _readable(partition, await (partition.tier or log).find_max_timestamp(committed=committed))
+        return _readable(partition, await _lookups(partition).find_max_timestamp(committed=committed))
     raise InvalidRequestError(f"unknown offset position {item.position}")
 
 
@@ -193,8 +195,12 @@ async def _before_trailing_markers(partition: Partition, end_offset: int) -> int
         end_offset = header.base_offset
         await asyncio.sleep(0)
     if partition.tier is not None and log.start_offset < end_offset <= log.log_start_offset:
-        end_offset = await partition.tier.end_of_records(end_offset)
+        end_offset = await partition.tier.lookups.end_of_records(end_offset)
     return max(end_offset, log.start_offset)
+
+
+def _lookups(partition: Partition) -> Lookups | PartitionLog:
+    return partition.log if partition.tier is None else partition.tier.lookups
 
 
 def _readable(partition: Partition, found: FoundOffset | None) -> FoundOffset | None:

@@ -6,6 +6,7 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import pending_bytes
+from streamkeep_broker.tier.state import ONLY_ON_DISK, TierState
 from streamkeep_broker.tier.tiers import Tiers
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnsupportedFeatureError, to_proto
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
@@ -114,7 +115,7 @@ def _check_size(partitions: int) -> None:
 def describe_uploads(tiers: Tiers) -> list[PartitionUploads]:
     """Describe the tiered partitions that this broker leads."""
     now_s = tiers.clock.monotonic()
-    led = ((tier, tier.leading()) for tier in tiers if tier.is_on or tier.has_pointer or not tier.is_settled)
+    led = ((tier, tier.leading()) for tier in tiers if tier.is_on or tier.state not in ONLY_ON_DISK)
     return [_described(tier, leading, now_s) for tier, leading in led if leading is not None]
 
 
@@ -136,5 +137,5 @@ def _described(tier: PartitionTier, leading: Leading, now_s: float) -> Partition
         sweep_problem=leading.sweep_problem,
         read_problem=tier.read_problem,
         recovery_problem=tier.recovery_problem,
-        is_moving=tier.is_moving,
+        is_moving=tier.state is TierState.MOVING,
     )

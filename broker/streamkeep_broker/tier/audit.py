@@ -10,6 +10,7 @@ from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
 from streamkeep_broker.tier.planning import released_offset
+from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketError
@@ -116,7 +117,7 @@ class Auditor:
     def _leading(self, tier: PartitionTier) -> Leading | None:
         """Return the leader's state if the partition has objects that can be checked now."""
         pointer, leading = tier.pointer, tier.leading()
-        is_changing = not tier.is_settled or tier.is_moving or tier.log.is_suspended
+        is_changing = tier.state is not TierState.ACTIVE or tier.log.is_suspended
         if leading is None or is_changing or leading.is_repairing or self.store.problem:
             return None
         return leading if pointer.start_offset < pointer.end_offset else None

@@ -14,6 +14,7 @@ from streamkeep_broker.log.producers.producer_snapshot import encode_snapshot
 from streamkeep_broker.log.producers.producer_states import ProducerStates
 from streamkeep_broker.log.producers.transaction_states import OpenTransaction
 from streamkeep_broker.tier.partition_tier import PartitionTier
+from streamkeep_broker.tier.state import UNSETTLED
 from streamkeep_common.records.frame import stamp
 from streamkeep_common.records.markers import marker_batch
 from streamkeep_proto.v1.metadata_pb2 import TierOutcome, TierRecord
@@ -50,7 +51,7 @@ def lost_markers(log: PartitionLog, pointer: TierRecord) -> list[TierOutcome]:
 
 def needs_takeover(tier: PartitionTier) -> bool:
     """Return whether an elected replica needs `take_over` before it may lead."""
-    if not tier.serves or not tier.is_settled:
+    if not tier.serves or tier.state in UNSETTLED:
         return False
     return contradicts(tier.log, tier.pointer) or bool(lost_markers(tier.log, tier.pointer))
 

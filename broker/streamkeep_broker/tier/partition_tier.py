@@ -2,35 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.compaction.extent import Extent
-from streamkeep_broker.log.leader_epochs import EpochEnd
-from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.read import LogSlice, segment_number
 from streamkeep_broker.log.segment.files import MAX_OFFSET
-from streamkeep_broker.tier.blocks import may_be_later
 from streamkeep_broker.tier.downloads import NotReadyError, Wake
-from streamkeep_broker.tier.remote_log import RemoteLog, epoch_end
+from streamkeep_broker.tier.lookups import Lookups
+from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.state import ONLY_ON_DISK, SETTLED, UNSETTLED, TierState, tier_state
 from streamkeep_common.errors import (
     LeaderNotAvailableError,
     NotLeaderError,
-    OffsetNotAvailableError,
-    OffsetOutOfRangeError,
     StreamkeepError,
 )
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.inventory import TierNote
-from streamkeep_common.records.frame import FrameHeader, unpack_header
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
-from streamkeep_common.tier.recovery import HELD, is_held, may_have_lost_pointers
+from streamkeep_common.tier.recovery import HELD
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.tier_pb2 import RepairedUploads
@@ -131,13 +124,8 @@ class PartitionTier:
         self.replica = replica
         self.log = replica.log
         self.remote = remote
-        self.has_pointer = False
-        self.is_settled = True
-        """False after a forced recovery, until the leader has looked for a newer manifest."""
-        self.is_held = False
-        """Whether the operator has yet to say what a recovered cluster may do with its bucket."""
-        self.is_moving = False
-        """Whether the pointer names a folder that the cluster has left."""
+        self.state = TierState.LOCAL
+        self.lookups = Lookups(self)
         self.note: TierNote | None = None
         """What the log's directory records about the bucket."""
         self.is_leased = False
@@ -145,8 +133,6 @@ class PartitionTier:
         self._damages: dict[str, int] = {}
         """The errors that readers have met, oldest first, each with an offset that gave it."""
         self._recheck_at_s = 0.0
-        self._has_bucket = False
-        self._records_end: dict[tuple[int, int], int] = {}
         self._logs = logs
         self._leading: Leading | None = None
 
@@ -158,7 +144,8 @@ class PartitionTier:
     def must_mend(self) -> bool:
         """Whether this replica leads, and has to check or replace the pointer's objects before it uploads."""
         leading = self.leading()
-        return leading is not None and (not self.is_settled or self.is_moving or leading.is_repairing)
+        is_outdated = self.state in UNSETTLED or self.state is TierState.MOVING
+        return leading is not None and (is_outdated or leading.is_repairing)
 
     @property
     def read_problem(self) -> str:
@@ -173,11 +160,11 @@ class PartitionTier:
     @property
     def recovery_problem(self) -> str:
         """Why writers, and readers of the bucket's records, must wait, or "" if they need not."""
-        if self.is_settled:
+        if self.state not in UNSETTLED:
             return ""
-        if self.is_held:
+        if self.state is TierState.UNDECIDED:
             return HELD
-        if not self._has_bucket:
+        if self.state is TierState.NO_BUCKET:
             url, otherwise = ("URL", _UNLESS_UNTIERED) if self.note is None else (self.note.url, "")
             adopt = f"adopt that with `streamctl tier enable {url}`"
             return f"the recovered metadata lacks its bucket: {adopt}{otherwise}"
@@ -186,7 +173,7 @@ class PartitionTier:
 
     def check_may_write(self) -> None:
         """Raise a retriable error if the bucket may yet replace the end of the log."""
-        if not self.is_settled:
+        if self.state in UNSETTLED:
             raise LeaderNotAvailableError(
                 f"{self.log.name} cannot be changed: {self.recovery_problem}",
                 advice="See `streamctl tier status`.",
@@ -199,7 +186,7 @@ class PartitionTier:
     @property
     def serves(self) -> bool:
         """Whether the pointer decides where the partition starts. For a compacted topic it never does."""
-        return not self.log.settings.compacts and (self.has_pointer or not self.is_settled)
+        return not self.log.settings.compacts and self.state not in ONLY_ON_DISK
 
     @property
     def on_all_disks_from(self) -> int:
@@ -214,7 +201,7 @@ class PartitionTier:
     def would_leave_gap(self, local_start: int) -> bool:
         """Return whether a replica that starts there lacks records of this log that are not uploaded."""
         covered = max(self.pointer.end_offset, self.log.log_start_offset)
-        return self.serves and self.is_settled and local_start > covered
+        return self.serves and self.state in SETTLED and local_start > covered
 
     def leading(self) -> Leading | None:
         """Return the leader's state, or None if the replica does not lead."""
@@ -232,17 +219,12 @@ class PartitionTier:
     def apply(self, image: ClusterImage, now_ms: int) -> None:
         """Take the partition's pointer and the backup leases from the metadata."""
         log, start_offset = self.log, self.log.start_offset
-        pointer = image.topics[log.topic_id].tiers.get(log.partition)
+        topic = image.topics[log.topic_id]
+        pointer = topic.tiers.get(log.partition)
         is_new = pointer is not None and pointer is not self.pointer
-        if pointer is not None or self.has_pointer:
+        if pointer is not None or self.pointer.topic_id:  # a recovery may have dropped it
             self.remote.pointer = pointer or TierRecord()
-        self.has_pointer = pointer is not None
-        self.is_settled = self._is_settled(image, pointer)
-        store = image.tier_store
-        self._has_bucket, self.is_held = store is not None, is_held(store)
-        self.is_moving = (
-            store is not None and bool(self.pointer.manifest) and self.pointer.folder != store.folder
-        )
+        self.state = tier_state(image, topic, log.partition, was_tiered=self.is_on or self.note is not None)
         self.is_leased = is_leased(image.tier_store, now_ms)
         self.limit_log()
         self._release()
@@ -258,16 +240,10 @@ class PartitionTier:
             if leading.missing[1] and leading.missing[1].stop <= self.pointer.start_offset:
                 leading.missing = "", range(0)
 
-    def _is_settled(self, image: ClusterImage, pointer: TierRecord | None) -> bool:
-        if pointer is not None:
-            return pointer.cluster_epoch >= image.cluster_epoch
-        was_tiered = self.is_on or self.note is not None
-        return not (was_tiered and may_have_lost_pointers(image, image.topics[self.log.topic_id]))
-
     def limit_log(self) -> None:
         """Tell the log what is in the bucket, and what its retention and compaction must leave alone."""
         log, pointer = self.log, self.pointer
-        end_offset = pointer.end_offset if self.is_settled else MAX_OFFSET
+        end_offset = MAX_OFFSET if self.state in UNSETTLED else pointer.end_offset
         log.tiered = range(pointer.start_offset, end_offset) if self.serves else None
         is_backed_up = self.is_on and self.is_leased
         log.keeps_segments = is_backed_up or self.serves or (self.is_on and not log.settings.compacts)
@@ -380,97 +356,10 @@ class PartitionTier:
             return
         if not self.replica.leads:  # an out-of-range error would make the consumer reset its position
             raise NotLeaderError(f"this follower's metadata does not have offset {offset} of {self.log.name}")
-        if not self.is_settled:
+        if self.state in UNSETTLED:
             raise NotReadyError
         raise DamagedObjectError(
             f"offsets {self.pointer.end_offset} to {self.log.log_start_offset - 1} of {self.log.name} are "
             "neither in the bucket nor on its leader",
             advice="Elect a replica that has them, or delete the records below them.",
         )
-
-    def known_epoch_end(self, leader_epoch: int) -> EpochEnd:
-        """Like `epoch_end`, but raise NotReadyError instead of waiting."""
-        return self._epoch_end(leader_epoch, self.replica.wake_readers)
-
-    async def epoch_end(self, leader_epoch: int) -> EpochEnd:
-        """Like `PartitionLog.epoch_end`, for the whole partition."""
-        local = self.log.epoch_end(leader_epoch)
-        if local.epoch or not self._only_uploaded():
-            return local
-        return await self.remote.wait_for(partial(self._epoch_end, leader_epoch))
-
-    def _epoch_end(self, leader_epoch: int, wake: Wake) -> EpochEnd:
-        """A consumer that has read all uploaded records asks about their last epoch, and needs no bucket."""
-        local, last_epoch = self.log.epoch_end(leader_epoch), self.pointer.last_epoch
-        if local.epoch:
-            return local
-        if self.is_settled and 0 < last_epoch <= leader_epoch:
-            return EpochEnd(last_epoch, local.end_offset)
-        return epoch_end(self.remote.manifest(wake), self.log, leader_epoch)
-
-    async def end_of_records(self, end_offset: int) -> int:
-        """Return the end of the last uploaded batch below `end_offset` that has records, or the start.
-
-        The answer is kept, because monitors ask an idle partition again and again.
-        """
-        question = self.replica.leader_epoch, end_offset
-        if question not in self._records_end:
-            while end_offset > self._only_uploaded().start:
-                read = partial(self._header_before, end_offset)
-                if (header := await self.remote.wait_for(read)) is None or header.record_count:
-                    break
-                end_offset = header.base_offset
-                await asyncio.sleep(0)
-            self._records_end = {question: end_offset}
-        return self._records_end[question]
-
-    def _header_before(self, offset: int, wake: Wake) -> FrameHeader | None:
-        if offset <= self.pointer.start_offset:  # it was deleted during the wait
-            return None
-        piece, _ = self.remote.read(offset - 1, max_bytes=1, end_offset=MAX_OFFSET, wake=wake)
-        return unpack_header(piece.data)
-
-    async def find_timestamp(self, timestamp_ms: int, *, committed: bool) -> FoundOffset | None:
-        """Like `PartitionLog.find_timestamp`, for the whole partition."""
-        while True:
-            offsets = self._only_uploaded()
-            is_later = not offsets or self._is_later_than(offsets, timestamp_ms)
-            found = None if is_later else await self.remote.find_timestamp(timestamp_ms, offsets)
-            search = partial(self.log.find_timestamp, timestamp_ms, committed=committed)
-            found = found or await self._search_disk(search, offsets)
-            if offsets == self._only_uploaded():
-                return found
-
-    def _is_later_than(self, offsets: range, timestamp_ms: int) -> bool:
-        """Return whether the pointer shows that all records at these offsets are older."""
-        pointer = self.pointer
-        is_known = pointer.HasField("released_timestamp_ms") and offsets.stop <= pointer.released_offset
-        return is_known and timestamp_ms > pointer.released_timestamp_ms
-
-    async def find_max_timestamp(self, *, committed: bool) -> FoundOffset | None:
-        """Like `PartitionLog.find_max_timestamp`, for the whole partition."""
-        while True:
-            offsets = self._only_uploaded()
-            best = await self.remote.find_max_timestamp(offsets) if offsets else None
-            local = await self._search_disk(
-                partial(self.log.find_max_timestamp, committed=committed), offsets
-            )
-            if offsets == self._only_uploaded():
-                return local if local and may_be_later(local.timestamp_ms, local.offset, best) else best
-
-    async def _search_disk(
-        self, search: Callable[[], Awaitable[FoundOffset | None]], offsets: range
-    ) -> FoundOffset | None:
-        try:
-            return await search()
-        except OffsetOutOfRangeError:
-            if offsets == self._only_uploaded():
-                raise
-            return None  # a segment was released, and the caller searches again
-
-    def _only_uploaded(self) -> range:
-        """Return the readable offsets that are not on disk."""
-        offsets = range(self.log.start_offset, self.log.log_start_offset)
-        if offsets and offsets.stop > self.pointer.end_offset:
-            raise OffsetNotAvailableError(f"the manifest of {self.log.name} does not reach its leader's log")
-        return offsets

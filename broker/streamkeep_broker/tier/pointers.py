@@ -11,6 +11,7 @@ from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
 from streamkeep_broker.tier.planning import retained_start
+from streamkeep_broker.tier.state import SETTLED, TierState
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.seams import Clock
 from streamkeep_common.tier.sealing import DamagedObjectError
@@ -47,7 +48,8 @@ class Pointers:
 
     def _change(self, tier: PartitionTier, leading: Leading) -> TierChange | None:
         log, pointer = tier.log, tier.pointer
-        if not tier.is_settled or tier.is_held or log.is_suspended or not (tier.has_pointer or tier.is_on):
+        is_first = tier.state is TierState.LOCAL and tier.is_on
+        if log.is_suspended or not (is_first or tier.state in SETTLED):
             return None
         start_offset = released = 0
         if not tier.serves or (pointer.start_offset == pointer.end_offset and not tier.is_leased):
@@ -59,13 +61,13 @@ class Pointers:
                 leading.retention_problem = str(error)
             if (
                 not leading.is_repairing
-                and not tier.is_moving
+                and tier.state is TierState.ACTIVE
                 and leading.releasable[0] <= pointer.end_offset
             ):
                 released = leading.releasable[0]
             if not tier.is_leased:
                 start_offset = max(start_offset, leading.wanted_start, *leading.deletions.values())
-        if tier.has_pointer and start_offset <= pointer.start_offset and released <= pointer.released_offset:
+        if not is_first and start_offset <= pointer.start_offset and released <= pointer.released_offset:
             return None
         assert released <= pointer.end_offset, "only uploaded records are released"
         change = change_of(tier, leading)

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from crc32c import crc32c
 
 from streamkeep_broker.tier.partition_tier import PartitionTier
+from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.limits import MAX_RECORDS_PER_BATCH
 from streamkeep_common.records.compacted import Stamp, compacted_frame
@@ -111,7 +112,7 @@ async def mended(
 ) -> TierManifest:
     """Put the `kept` objects into the cluster's folder, fill the gaps up to the log, and list them all."""
     folder, entries = tier.remote.folder_in(store.folder), list(kept)
-    if tier.is_moving:
+    if tier.state is TierState.MOVING:
         await _copy(tier, store, kept, folder)
     start_offset = max(intact.start_offset, kept[0].base_offset)
     holes = salvage.gaps(kept, range(start_offset, tier.log.log_start_offset))

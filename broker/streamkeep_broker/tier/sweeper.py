@@ -10,6 +10,7 @@ from random import Random
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.commits import Commits
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
@@ -64,9 +65,9 @@ class Sweeper:
     async def sweep_due(self, tiers: Iterable[PartitionTier]) -> None:
         for tier in tiers:
             leading, store = tier.leading(), self.image().tier_store
-            if leading is None or store is None or not tier.pointer.manifest or not tier.is_settled:
+            if leading is None or store is None or not tier.pointer.manifest:
                 continue
-            if tier.is_moving:  # nothing is ever deleted from a folder that the cluster has left
+            if tier.state is not TierState.ACTIVE:  # the folder may be one that the cluster has left
                 continue
             now_s, every_s = self.clock.monotonic(), min(SWEEP_S, store.delete_delay_ms / 2000)
             if leading.sweep_at_s is None:
@@ -88,8 +89,7 @@ class Sweeper:
         names = await self.store.sizes_in(folder)
         if (
             tier.leading() is not leading
-            or not tier.is_settled
-            or tier.is_moving
+            or tier.state is not TierState.ACTIVE
             or folder != tier.remote.folder
         ):
             return ""

@@ -20,6 +20,7 @@ from streamkeep_broker.tier.downloads import Downloads
 from streamkeep_broker.tier.partition_tier import PartitionTier, Replica
 from streamkeep_broker.tier.pointers import Pointers
 from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.state import SETTLED
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.sweeper import Sweeper
 from streamkeep_broker.tier.uploader import Uploader
@@ -238,7 +239,7 @@ class Tiers:
 def _due_note(tier: PartitionTier, image: ClusterImage) -> TierNote | None:
     """Return what the log's directory should record, unless it does."""
     store, pointer = image.tier_store, tier.pointer
-    if store is None or not store.marker or not tier.has_pointer or not tier.is_settled:
+    if store is None or not store.marker or tier.state not in SETTLED:
         return None
     folder = pointer.folder if pointer.manifest else None
     note = TierNote(store.url, store.folder, store.marker, store.delete_delay_ms, tier.is_on, folder)

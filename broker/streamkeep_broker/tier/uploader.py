@@ -16,6 +16,7 @@ from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.elections import leaves_gap
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_again, plan_upload, upload_limit
+from streamkeep_broker.tier.state import SETTLED, UNSETTLED, TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.uploading import Upload
 from streamkeep_common.errors import StreamkeepError, UnavailableError
@@ -70,7 +71,7 @@ class Uploader:
             wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s), ""
         except OSError as error:  # it is tried again, and uploading the sealed segments may make room
             wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
-        if tier.is_held:
+        if tier.state in (TierState.UNDECIDED, TierState.POSTPONED):
             return
         has_work = tier.must_mend or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
@@ -86,7 +87,9 @@ class Uploader:
 
     def _knows_starts(self, tier: PartitionTier) -> bool:
         """Return False while a partition that leaves its folder waits to hear where its followers start."""
-        is_leaving = tier.is_moving or (not tier.is_settled and self._choice() != BUCKET_ADOPTED)
+        is_leaving = tier.state is TierState.MOVING or (
+            tier.state in UNSETTLED and self._choice() != BUCKET_ADOPTED
+        )
         leadership = tier.replica.leadership
         return not (is_leaving and tier.serves and leadership is not None and leadership.expects_followers)
 
@@ -146,9 +149,9 @@ class Uploader:
     async def _attempt(self, tier: PartitionTier, leading: Leading) -> None:
         try:
             self.commits.check_open()
-            if not tier.is_settled:
+            if tier.state in UNSETTLED:
                 await self._settle(tier, leading)
-            elif tier.is_moving or leading.is_repairing:
+            elif tier.state is TierState.MOVING or leading.is_repairing:
                 await self._mend(tier, leading)
             else:
                 await self._upload(tier, leading)
@@ -198,7 +201,7 @@ class Uploader:
         )
         change = change_of(tier, leading)
         change.uploaded.CopyFrom(upload.pointer())
-        change.adopts = not tier.is_settled
+        change.adopts = tier.state in UNSETTLED
         tier.remote.remember(loaded)
         await self.commits.send_one(change)
 
@@ -244,7 +247,7 @@ class Uploader:
         """Give the partition a pointer that names only intact objects, and only in the cluster's folder."""
         asked, pointer = leading.repair if leading.is_repairing else None, tier.pointer
         is_whole_on_disk = not tier.serves or tier.on_all_disks_from <= pointer.start_offset
-        if tier.is_moving and (is_whole_on_disk or self._choice() == BUCKET_LOST):
+        if tier.state is TierState.MOVING and (is_whole_on_disk or self._choice() == BUCKET_LOST):
             if not (gone := _not_on_disk(tier)):
                 await self._start_over(tier, leading)
             elif _may_go_on(tier, leading, gone, is_damaged=True):
@@ -336,7 +339,11 @@ def _may_go_on(tier: PartitionTier, leading: Leading, gone: Sequence[range], *, 
             )
         return True
     spans = [OffsetSpan(start_offset=each.start, end_offset=each.stop) for each in gone]
-    is_done = asked.is_dry or not (is_damaged or tier.is_moving) or not all(_allows(asked, it) for it in gone)
+    is_done = (
+        asked.is_dry
+        or not (is_damaged or tier.state is TierState.MOVING)
+        or not all(_allows(asked, it) for it in gone)
+    )
     asked.outcome.CopyFrom(RepairedUploads(is_damaged=is_damaged, gone=spans, is_done=is_done))
     return not is_done
 
@@ -370,7 +377,9 @@ def _offsets_text(spans: Sequence[range]) -> str:
 
 def _plan(tier: PartitionTier) -> Plan | None:
     is_readable = not tier.log.is_suspended and not tier.log.defects
-    return plan_upload(tier.log, tier.pointer) if tier.is_on and tier.has_pointer and is_readable else None
+    return (
+        plan_upload(tier.log, tier.pointer) if tier.is_on and tier.state in SETTLED and is_readable else None
+    )
 
 
 def _has_sealed(tier: PartitionTier) -> bool:

@@ -13,6 +13,7 @@ from streamkeep_broker.tier import (
     elections,
     partition_tier,
     planning,
+    state,
     store,
     sweeper,
     tiers,
@@ -158,9 +159,7 @@ def take_every_gap_for_a_deletion():
 
 
 def use_the_bucket_unasked():
-    return _all(
-        *(patch.object(each, "is_held", lambda _: False) for each in (store, partition_tier, tier_pointers))
-    )
+    return _all(*(patch.object(each, "is_held", lambda _: False) for each in (store, state, tier_pointers)))
 
 
 def write_before_adopting():

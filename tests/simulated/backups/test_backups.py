@@ -24,6 +24,7 @@ from streamkeep.backup import (
     verify_backup,
 )
 from streamkeep_broker.tier import pointers
+from streamkeep_broker.tier.state import TierState
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
@@ -218,7 +219,7 @@ async def test_a_backup_completes_if_a_deletion_has_overtaken_the_first_pointer(
 
     def overtaken(self, tier, leading):
         change = change_of(self, tier, leading)
-        if change is not None and not tier.has_pointer:
+        if change is not None and tier.state is TierState.LOCAL:
             change.start_offset = 1
         return change
 
