@@ -14,7 +14,7 @@ from streamkeep_broker.mirroring.cuts import apply_cuts, needs_cut
 from streamkeep_broker.replication.next_step import ReplicaFacts, Step, next_step
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.reports import ReplicaReports
-from streamkeep_broker.tier.elections import leaves_gap, needs_takeover, take_over
+from streamkeep_broker.tier.elections import needs_takeover, take_over
 from streamkeep_broker.tier.state import SETTLED
 from streamkeep_common.errors import CorruptLogError, StreamkeepError
 from streamkeep_common.image import BrokerImage, PartitionImage
@@ -148,7 +148,9 @@ class ReplicaRunner:
         tier = partition.tier
         if tier is not None and tier.serves and tier.state in SETTLED:
             partition.log.advance_high_watermark(tier.pointer.end_offset)  # only committed records get there
-            if leaves_gap(partition.log, tier.pointer):
+            # If no replica can fill the gap, each would otherwise resign and copy the next one, for ever.
+            if tier.gap and tier.gap != tier.reported_gap:
+                tier.reported_gap = tier.gap
                 self._reports.damaged(partition)
 
     async def _repair(self, partition: Partition, step: Step) -> None:

@@ -32,11 +32,6 @@ def contradicts(log: PartitionLog, pointer: TierRecord) -> bool:
     return pointer.last_epoch not in (0, log.leader_epochs.at(pointer.end_offset - 1))
 
 
-def leaves_gap(log: PartitionLog, pointer: TierRecord) -> bool:
-    """Return whether there are offsets between the tier's records and the log's."""
-    return pointer.start_offset < pointer.end_offset < log.log_start_offset
-
-
 def lost_markers(log: PartitionLog, pointer: TierRecord) -> list[TierOutcome]:
     """Return the transactions whose outcome the tier has recorded, but which are still open in the log."""
     if log.is_mirror:  # its link copies the markers again

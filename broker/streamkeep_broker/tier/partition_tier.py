@@ -13,7 +13,14 @@ from streamkeep_broker.log.segment.files import MAX_OFFSET
 from streamkeep_broker.tier.downloads import NotReadyError, Wake
 from streamkeep_broker.tier.lookups import Lookups
 from streamkeep_broker.tier.remote_log import RemoteLog
-from streamkeep_broker.tier.state import ONLY_ON_DISK, SETTLED, UNSETTLED, TierState, tier_state
+from streamkeep_broker.tier.state import (
+    ONLY_ON_DISK,
+    SETTLED,
+    UNSETTLED,
+    TierState,
+    follows_log_start,
+    tier_state,
+)
 from streamkeep_common.errors import (
     LeaderNotAvailableError,
     NotLeaderError,
@@ -128,6 +135,8 @@ class PartitionTier:
         self.lookups = Lookups(self)
         self.note: TierNote | None = None
         """What the log's directory records about the bucket."""
+        self.reported_gap = range(0)
+        """The latest gap for which this replica has reported itself as damaged."""
         self.is_leased = False
         self.wake_manager = on_wanted
         self._damages: dict[str, int] = {}
@@ -198,6 +207,13 @@ class PartitionTier:
         followers_start = 0 if leadership is None else leadership.latest_follower_start
         return max(self.log.log_start_offset, self.pointer.released_offset, followers_start)
 
+    @property
+    def gap(self) -> range:
+        """The offsets of the partition that are neither in the bucket nor in this log."""
+        if not self.serves or self.state not in SETTLED or follows_log_start(self.pointer):
+            return range(0)
+        return range(self.pointer.end_offset, self.log.log_start_offset)
+
     def would_leave_gap(self, local_start: int) -> bool:
         """Return whether a replica that starts there lacks records of this log that are not uploaded."""
         covered = max(self.pointer.end_offset, self.log.log_start_offset)
@@ -243,7 +259,8 @@ class PartitionTier:
     def limit_log(self) -> None:
         """Tell the log what is in the bucket, and what its retention and compaction must leave alone."""
         log, pointer = self.log, self.pointer
-        end_offset = MAX_OFFSET if self.state in UNSETTLED else pointer.end_offset
+        # With an empty range, clients and followers are told the log's own start.
+        end_offset = MAX_OFFSET if self.state in UNSETTLED or pointer.has_exact_start else pointer.end_offset
         log.tiered = range(pointer.start_offset, end_offset) if self.serves else None
         is_backed_up = self.is_on and self.is_leased
         log.keeps_segments = is_backed_up or self.serves or (self.is_on and not log.settings.compacts)

@@ -13,6 +13,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.tier.elections import contradicts
+from streamkeep_broker.tier.state import follows_log_start
 from streamkeep_common.limits import MIB
 from streamkeep_common.tier.manifests import entry_number
 from streamkeep_common.tier.objects import NO_TIMESTAMP
@@ -73,7 +74,7 @@ def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Seg
     end_offset = ready[-1].next_offset if ready else 0
     if not pointer.is_backup_only:
         # A deletion can overtake the first pointer, which a backup's lease then keeps from following it.
-        return pointer.start_offset == pointer.end_offset < log.log_start_offset < end_offset
+        return follows_log_start(pointer) and pointer.end_offset < log.log_start_offset < end_offset
     if contradicts(log, pointer):
         return True
     if end_offset <= log.log_start_offset or end_offset < pointer.end_offset:

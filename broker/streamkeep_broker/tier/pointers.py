@@ -11,7 +11,7 @@ from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
 from streamkeep_broker.tier.planning import retained_start
-from streamkeep_broker.tier.state import SETTLED, TierState
+from streamkeep_broker.tier.state import SETTLED, TierState, follows_log_start
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.seams import Clock
 from streamkeep_common.tier.sealing import DamagedObjectError
@@ -52,7 +52,7 @@ class Pointers:
         if log.is_suspended or not (is_first or tier.state in SETTLED):
             return None
         start_offset = released = 0
-        if not tier.serves or (pointer.start_offset == pointer.end_offset and not tier.is_leased):
+        if not tier.serves or (follows_log_start(pointer) and not tier.is_leased):
             start_offset = log.log_start_offset
         if tier.serves:
             try:

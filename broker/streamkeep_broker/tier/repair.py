@@ -42,7 +42,7 @@ async def survey(tier: PartitionTier, store: Store, *, is_deep: bool, now_ms: in
     """Check the pointer's manifest and objects. Raises BucketError."""
     pointer, local_start = tier.pointer, tier.log.log_start_offset
     if pointer.start_offset == pointer.end_offset:
-        return Survey(TierManifest(), is_damaged=False, gone=[])
+        return Survey(TierManifest(), is_damaged=bool(tier.gap), gone=[tier.gap] if tier.gap else [])
     sizes = await store.sizes_in(tier.remote.folder)
     try:
         loaded = await load_manifest(store.get, tier.remote.key(pointer.manifest))

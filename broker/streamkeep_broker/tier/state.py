@@ -26,6 +26,7 @@ from typing import Final
 
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.tier.recovery import is_held, may_have_lost_pointers
+from streamkeep_proto.v1.metadata_pb2 import TierRecord
 
 
 class TierState(Enum):
@@ -57,3 +58,8 @@ def tier_state(image: ClusterImage, topic: TopicImage, partition: int, *, was_ti
     if store is None:
         return TierState.NO_BUCKET
     return TierState.UNDECIDED if is_held(store) else TierState.SETTLING
+
+
+def follows_log_start(pointer: TierRecord) -> bool:
+    """Return whether only a deletion can have raised a log's start above this pointer's end."""
+    return pointer.start_offset == pointer.end_offset and not pointer.has_exact_start

@@ -241,6 +241,8 @@ def _due_note(tier: PartitionTier, image: ClusterImage) -> TierNote | None:
     store, pointer = image.tier_store, tier.pointer
     if store is None or not store.marker or tier.state not in SETTLED:
         return None
+    if tier.note is not None and tier.gap:
+        return None  # The old note tells another recovery that the missing records were not deleted.
     folder = pointer.folder if pointer.manifest else None
     note = TierNote(store.url, store.folder, store.marker, store.delete_delay_ms, tier.is_on, folder)
     if tier.note is not None and tier.note._replace(cluster_epoch=0, metadata_index=0) == note:

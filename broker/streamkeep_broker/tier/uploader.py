@@ -13,7 +13,6 @@ from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.tier import adoption, repair
 from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
-from streamkeep_broker.tier.elections import leaves_gap
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_again, plan_upload, upload_limit
 from streamkeep_broker.tier.state import SETTLED, UNSETTLED, TierState
@@ -220,6 +219,9 @@ class Uploader:
         if found is not None:
             _logger.warning("%s adopts the manifest %s after a forced recovery", log.name, found.manifest)
             change.uploaded.CopyFrom(found)
+            is_behind = tier.serves and found.start_offset == found.end_offset < log.log_start_offset
+            if is_behind and await adoption.were_deleted(tier, self.store):
+                change.start_offset = log.log_start_offset
         elif tier.serves and (choice == BUCKET_LOST or pointer.start_offset == pointer.end_offset):
             await self._settle_from_disk(tier, leading, change)
             return
@@ -300,8 +302,8 @@ class Uploader:
     async def _start_over(self, tier: PartitionTier, leading: Leading) -> None:
         """Replace all of the pointer's objects with the leader's log.
 
-        If a follower lacks the start of that log, the pointer is never empty in between. Otherwise electing
-        that follower would delete those records.
+        If a follower lacks the start of that log, the pointer is never empty in between. Otherwise that
+        follower could not lead or, below feature level 17, would delete those records.
         """
         pointer, needed = tier.pointer, tier.on_all_disks_from
         start_offset = max(tier.log.log_start_offset, pointer.start_offset)
@@ -390,7 +392,7 @@ def _has_sealed(tier: PartitionTier) -> bool:
 def _obstacle(tier: PartitionTier) -> str:
     """Say why records that are due cannot be uploaded, or return "" if they are only being flushed."""
     log, limit = tier.log, upload_limit(tier.log)
-    if leaves_gap(log, tier.pointer):
+    if tier.gap:
         return f"the leader's log starts at {log.log_start_offset}, above the end of the uploaded records"
     if log.defects:
         return f"the leader's log is damaged: {log.defects[0]}"

@@ -19,7 +19,7 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
 from streamkeep_common.settings import COMPACT
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.names import is_marker_name, parse_manifest_name
@@ -86,14 +86,17 @@ def check_leader(found: Found, broker_id: int, leader_epoch: int) -> None:
 def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int) -> TierRecord:
     known, folder = found.topic.tiers.get(change.partition), _check_may_change(image, found, change)
     before = known or TierRecord(is_backup_only=_compacts(found.topic))
+    is_exact = before.has_exact_start or _sets_exact_start(image, before, change)
     if change.forgets:
-        return _forgotten(found.name, before, change, folder)
+        pointer = _forgotten(found.name, before, change, folder)
+        pointer.has_exact_start = is_exact
+        return pointer
     is_deletion = known is not None and not known.is_backup_only and change.start_offset > known.start_offset
     if is_deletion and is_leased(image.tier_store, now_ms):
         raise backup_in_progress(found.name)
     pointer = _uploaded(found.name, before, change, now_ms) if change.HasField("uploaded") else _copy(before)
     pointer.topic_id, pointer.partition = change.topic_id, change.partition
-    pointer.cluster_epoch = image.cluster_epoch
+    pointer.cluster_epoch, pointer.has_exact_start = image.cluster_epoch, is_exact
     raise_start(pointer, max(change.start_offset, pointer.start_offset))
     if change.released_offset > pointer.released_offset:
         if pointer.is_backup_only or change.released_offset > pointer.end_offset:
@@ -103,6 +106,12 @@ def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int)
         if change.HasField("released_timestamp_ms") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
             pointer.released_timestamp_ms = change.released_timestamp_ms
     return pointer
+
+
+def _sets_exact_start(image: ClusterImage, before: TierRecord, change: TierChange) -> bool:
+    """Return whether the change may forget objects for whose sake a replica has removed its segments."""
+    may_forget = (change.adopts or change.forgets) and not before.is_backup_only
+    return may_forget and image.feature_level >= HOLD_FEATURE_LEVEL
 
 
 def _check_may_change(image: ClusterImage, found: Found, change: TierChange) -> str:
@@ -195,7 +204,7 @@ def repurposed_pointers(before: TopicImage, after: TopicImage) -> list[MetadataR
     records = []
     for number, known in sorted(before.tiers.items()):
         pointer = _copy(known)
-        pointer.is_backup_only = _compacts(after)
+        pointer.is_backup_only, pointer.has_exact_start = _compacts(after), False
         if not pointer.is_backup_only:  # elections have ignored it, so the logs may not continue it
             pointer.start_offset = pointer.released_offset = 0
             _move_end(pointer, 0)

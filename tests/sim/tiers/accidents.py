@@ -10,14 +10,17 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import AtTime
+from streamkeep.backup import apply_retention, preview_retention
 from streamkeep.errors import InvalidRequestError, TimedOutError
+from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier.audit import AUDIT_S
 from streamkeep_common import methods
 from streamkeep_common.seams.bucket import BucketDeniedError
 from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR
 from tests.sim.bucket import SimBucket
 from tests.sim.tiers.judge import HANDS_OFF, KEPT, LISTED, NO_WAIT, SAME, WHOLE
-from tests.sim.tiers.scenes import FIRST, T, elect, leader_address, offloaded
+from tests.sim.tiers.scenes import FIRST, T, change_mirror, elect, leader_address, offloaded
 from tests.sim.tiers.world import COMPACTED, DELAY_S, PATIENCE_MS
 from tests.sim.violation import require
 
@@ -293,7 +296,8 @@ async def until_started_over(world):
     require(world.pointer(T).end_offset >= 100, KEPT, f"followers start above {world.pointer(T)}")
 
 
-async def a_follower_that_missed_the_choice_copies_what_the_bucket_lacks(world):
+async def recovered_with_a_late_starter(world):
+    """Recover an empty pointer and two logs of 40 records. The third log is newer, and has released them."""
     await world.create(T, segment_bytes="1000000", tier_upload_ms="1h")
     await world.until(lambda: world.image.topic(T).tiers, "the first pointer")
     await world.admin.alter_topic_settings(T, set={"tier": "off"})
@@ -306,7 +310,12 @@ async def a_follower_that_missed_the_choice_copies_what_the_bucket_lacks(world):
     await world.until(lambda: world.log(late, T).stored_start_offset == 40, "it leaves the disks")
     host = world.cluster.brokers[late]
     await world.recover(([each for each in copy[0] if each[0] is not host], copy[1]))
-    host.kill()
+    return keeper, late
+
+
+async def a_follower_that_missed_the_choice_copies_what_the_bucket_lacks(world):
+    _, late = await recovered_with_a_late_starter(world)
+    world.cluster.brokers[late].kill()
     leader = world.leader(T)
     if leader != late:  # it would remember the follower's start
         world.cluster.brokers[leader].kill()
@@ -316,6 +325,139 @@ async def a_follower_that_missed_the_choice_copies_what_the_bucket_lacks(world):
     await world.cluster.start_broker(late)
     await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
     await a_follower_has_every_record(world, late, 0)
+
+
+async def with_no_objects_left(world):
+    keeper, late = await recovered_with_a_late_starter(world)
+    for key in (*world.keys(".log"), *world.keys(".manifest")):
+        world.lose(key)
+    await elect(world, keeper)
+    await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+    return keeper, late
+
+
+async def settled_without_the_late_starter(world):
+    """Leave the pointer empty and all brokers down. The leader has not heard of an eligible replica."""
+    keeper, late = await with_no_objects_left(world)
+    for each in (6 - keeper - late, late, keeper):
+        world.cluster.brokers[each].kill()
+        await asyncio.sleep(10)
+    await world.cluster.start_broker(keeper)
+    await world.adopt()
+    assert late in world.image.topic(T).partitions[0].elr and not world.pointer(T).end_offset
+    world.cluster.brokers[keeper].kill()
+    return late
+
+
+async def the_others_bring_back_what_it_lacks(world, late):
+    await asyncio.sleep(20)
+    require(not world.pointer(T).start_offset, KEPT, f"broker {late} has deleted what it lacks")
+    for each in sorted(world.cluster.brokers.keys() - {late}):
+        await world.cluster.start_broker(each)
+    await world.until(lambda: world.is_in_sync() and not world.log(late, T).log_start_offset, KEPT, "a copy")
+    assert world.damaged
+    world.damaged.clear()
+    await a_follower_has_every_record(world, late, 0)
+
+
+async def an_unheard_replica_that_is_elected_over_an_empty_pointer_deletes_nothing(world):
+    late = await settled_without_the_late_starter(world)
+    await world.cluster.start_broker(late)
+    await the_others_bring_back_what_it_lacks(world, late)
+
+
+async def a_mirrors_replica_that_is_elected_over_an_empty_pointer_deletes_nothing(world):
+    keeper, late = await with_no_objects_left(world)
+    await change_mirror(world, TOPIC_FROZEN)
+    await change_mirror(world, TOPIC_MIRROR)
+    await world.adopt()
+    for each in (6 - keeper - late, keeper):
+        world.cluster.brokers[each].kill()
+    await the_others_bring_back_what_it_lacks(world, late)
+
+
+async def a_leader_with_a_gap_does_not_empty_the_followers_that_can_fill_it(world):
+    _, late = await with_no_objects_left(world)
+    await change_mirror(world, TOPIC_FROZEN)
+    await change_mirror(world, TOPIC_MIRROR)
+    await world.adopt()
+    with patch.object(ReplicaReports, "_unreported", return_value=[]):  # its report is slow
+        await elect(world, late)
+        await asyncio.sleep(5)
+    starts = [world.log(each, T).log_start_offset for each in world.cluster.brokers]
+    require(sorted(starts) == [0, 0, 40], KEPT, f"the logs start at {starts}")
+    world.cluster.brokers[late].kill()
+    await world.cluster.start_broker(late)
+    await world.until(lambda: world.is_in_sync() and world.leader(T) != late, NO_WAIT, "another one leads")
+    await world.read_all(T)
+    world.damaged.clear()
+
+
+async def what_no_replica_has_above_an_empty_pointer_is_given_up_only_by_a_repair(world):
+    late = await settled_without_the_late_starter(world)
+    for each in world.cluster.brokers:
+        if each != late:
+            world.replace_disk(each)
+        await world.cluster.start_broker(each)
+    await world.until(lambda: len(world.damaged) > 1, NO_WAIT, "replicas find the gap")
+    await asyncio.sleep(2)
+    require(len(world.damaged) <= 3, NO_WAIT, "replicas resign in turn for ever")
+    require(await world.repair({FIRST: range(40)}) == {FIRST: set(range(40))}, LISTED, "not all are listed")
+    await world.write(T, 5)
+    await world.read_all(T, start=40)
+    world.damaged.clear()
+
+
+async def a_deletion_beyond_an_empty_manifest_holds_up_no_recovery(world):
+    await offloaded(world, 40, segment_bytes="1000000")
+    await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1h"})
+    copy = world.copy(disks=False)
+    await world.admin.delete_records({FIRST: 40})
+    await asyncio.sleep(2 * DELAY_S)
+    await world.write(T, 25)
+    await world.admin.delete_records({FIRST: 60})
+    await asyncio.sleep(1)
+    world.judge.expects_damage = True  # the copy's manifest may have been swept
+    await world.recover(copy)
+    await world.adopt()
+    await world.read_all(T, start=60)
+
+
+async def outdated_settings_delete_nothing_until_the_hold_ends(world):
+    outdated = {
+        T: {"retention_ms": "5s"},
+        "sized": {"retention_bytes": "4096"},
+        "local": {"retention_ms": "5s", "tier": "off"},
+        "table": {**COMPACTED, "tier": "off"},
+    }
+    for topic, settings in outdated.items():
+        await world.create(topic, **settings)
+    copy = world.copy(disks=False)
+    for topic in outdated:
+        await world.admin.alter_topic_settings(topic, set={"cleanup_policy": "none"})
+        await asyncio.sleep(1)
+        await world.write(topic, 120, key=b"k")
+    await world.recover(copy)
+    await world.adopt()
+    await world.offload(T)
+    await asyncio.sleep(10)
+    await world.admin.delete_records({(each, 0): 1 for each in (T, "local")})
+    for topic in outdated:
+        await world.read_all(topic, start=int(topic in (T, "local")))
+    shown = {each.topic: (each.code, each.offsets) for each in await preview_retention(world.client)}
+    assert shown == {
+        **dict.fromkeys((T, "local"), ("deletes-by-age", range(1, 120))),
+        "sized": ("deletes-by-size", None),
+        "table": ("compaction-resumes", None),
+    }, shown
+    await apply_retention(world.client)
+    await world.until(
+        lambda: (
+            all(world.log(1, each).start_offset > 1 for each in (T, "sized", "local"))
+            and world.log(1, "table").compacted.cleaned_end
+        ),
+        "the settings apply after the hold",
+    )
 
 
 async def a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs(world):
@@ -504,6 +646,12 @@ ACCIDENTS = (
     a_repair_does_not_release_the_segment_that_it_closes_to_upload_it_again,
     a_new_bucket_gets_the_released_segment_that_is_closed_to_upload_it_again,
     a_follower_that_missed_the_choice_copies_what_the_bucket_lacks,
+    an_unheard_replica_that_is_elected_over_an_empty_pointer_deletes_nothing,
+    a_mirrors_replica_that_is_elected_over_an_empty_pointer_deletes_nothing,
+    a_leader_with_a_gap_does_not_empty_the_followers_that_can_fill_it,
+    what_no_replica_has_above_an_empty_pointer_is_given_up_only_by_a_repair,
+    a_deletion_beyond_an_empty_manifest_holds_up_no_recovery,
+    outdated_settings_delete_nothing_until_the_hold_ends,
     a_rebuild_knows_the_bucket_from_the_logs_and_a_queue_keeps_its_jobs,
     a_log_remembers_its_tier_when_the_recovered_metadata_does_not,
     a_topic_that_is_created_after_a_recovery_needs_no_bucket,

@@ -5,7 +5,8 @@ from functools import partial
 from unittest.mock import AsyncMock, patch
 
 from streamkeep_broker.log.partition_log import PartitionLog
-from streamkeep_broker.replication.pushing import followed
+from streamkeep_broker.replication import partitions, replica_logs
+from streamkeep_broker.replication.pushing import followed, push_stream
 from streamkeep_broker.services import fetch
 from streamkeep_broker.tier import (
     adoption,
@@ -21,8 +22,11 @@ from streamkeep_broker.tier import (
 )
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
+from streamkeep_common.image import MAX_FEATURE_LEVEL
+from streamkeep_common.settings import TopicSettings
 from streamkeep_common.tier import names
 from streamkeep_coordinator.metadata import mirrors, tier_pointers, tier_store
+from streamkeep_coordinator.storage import force
 from tests.sim.mutant import Mutant, look_with
 from tests.sim.tiers import accidents, scenes
 
@@ -195,6 +199,26 @@ def ignore_leases():
     )
 
 
+def follow_any_leaders_start():
+    return patch.object(tier_pointers, "_sets_exact_start", lambda image, before, change: False)
+
+
+def spread_the_gap():
+    return patch.object(push_stream, "spare_gap", lambda end, *_, **__: end)
+
+
+def recover_without_a_hold():
+    return patch.object(force, "HOLD_FEATURE_LEVEL", MAX_FEATURE_LEVEL + 1)
+
+
+def open_logs_without_their_hold():
+    return patch.object(replica_logs, "settings_in_force", lambda topic: TopicSettings.of(topic.settings))
+
+
+def compact_under_a_hold():
+    return patch.object(partitions, "stops_compaction", lambda hold: False)
+
+
 def _mutant(name, mistake, break_it, scene):
     return Mutant(name, mistake, break_it, partial(look_with, partial(scenes.play, scene)))
 
@@ -313,6 +337,42 @@ MUTANTS = (
         "a recovered partition gets an empty pointer although followers lack the start of the leader's log",
         overlook_followers,
         accidents.what_only_the_leader_has_survives_a_rebuild_that_has_lost_the_bucket,
+    ),
+    _mutant(
+        "tier-empty-follows",
+        "a recovered, empty pointer takes the start of a replica that lacks records",
+        follow_any_leaders_start,
+        accidents.an_unheard_replica_that_is_elected_over_an_empty_pointer_deletes_nothing,
+    ),
+    _mutant(
+        "tier-empty-mirror",
+        "a mirror's empty pointer takes the start of a replica that lacks records",
+        follow_any_leaders_start,
+        accidents.a_mirrors_replica_that_is_elected_over_an_empty_pointer_deletes_nothing,
+    ),
+    _mutant(
+        "tier-gap-spreads",
+        "a leader empties the followers that have what it lacks",
+        spread_the_gap,
+        accidents.a_leader_with_a_gap_does_not_empty_the_followers_that_can_fill_it,
+    ),
+    _mutant(
+        "hold-not-set",
+        "a forced recovery applies outdated settings",
+        recover_without_a_hold,
+        accidents.outdated_settings_delete_nothing_until_the_hold_ends,
+    ),
+    _mutant(
+        "hold-not-obeyed",
+        "a broker that starts overlooks the hold on deletion",
+        open_logs_without_their_hold,
+        accidents.outdated_settings_delete_nothing_until_the_hold_ends,
+    ),
+    _mutant(
+        "hold-compacts",
+        "an outdated cleanup policy compacts a held topic",
+        compact_under_a_hold,
+        accidents.outdated_settings_delete_nothing_until_the_hold_ends,
     ),
     _mutant(
         "tier-unlisted-loss",

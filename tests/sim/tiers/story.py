@@ -6,6 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from streamkeep import AtTime
+from streamkeep.backup import apply_retention
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
 from tests.sim.bucket import ALL_FAULTS
 from tests.sim.seed_run import Result, run_story
@@ -210,6 +211,12 @@ class Story:
         await writing
         # The original has gone on applying its retention.
         await world.repair({("expiring", 0): range(world.pointer("expiring").end_offset)})
+        await world.write("expiring", 1)
+        start = world.pointer("expiring").start_offset
+        await world.write("expiring", 60)
+        await asyncio.sleep(5)
+        require(world.pointer("expiring").start_offset == start, SAME, "retention has ignored the hold")
+        await apply_retention(world.client)
         for topic in ("events", "expiring", "table") if kind == "rebuilt" else ():
             await world.admin.alter_topic_settings(topic, set=TIERED)
         self.has_recovered = True

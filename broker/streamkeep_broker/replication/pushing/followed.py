@@ -190,6 +190,25 @@ async def judge(log: PartitionLog, start: FollowStart) -> FollowEnd | None:
     return None
 
 
+def spare_gap(end: FollowEnd, start: FollowStart, gap: range, *, is_eligible: bool) -> FollowEnd | None:
+    """Amend the verdict `end` if it would discard records of `gap`, which the leader and the bucket lack.
+
+    The leader does not know their epochs, but a replica that may be elected has exactly the committed ones.
+    Raises UnavailableError for any other replica that has some.
+    """
+    has_some = max(start.log_start_offset, gap.start) < min(start.log_end_offset, gap.stop)
+    if not has_some or end.diverged.leader_epoch:
+        return end
+    if not is_eligible or start.log_end_offset < gap.stop:
+        raise UnavailableError(
+            f"this replica may have the only copy of the records below offset {gap.stop}",
+            advice="Save them with `streamctl log restore`, and then run `streamctl tier repair`.",
+        )
+    if start.log_end_offset == gap.stop:
+        return None
+    return FollowEnd(diverged=EpochEndOffset(leader_epoch=start.last_epoch, end_offset=gap.stop))
+
+
 async def restart(log: PartitionLog) -> FollowEnd:
     """Return the instruction to discard the follower's log and restart at the leader's log start."""
     offset = await _first_frame_at(log, log.log_start_offset)

@@ -26,6 +26,7 @@ from streamkeep_broker.replication.pushing.followed import (
     judge,
     read_from,
     restart,
+    spare_gap,
 )
 from streamkeep_broker.replication.pushing.push_session import (
     CHUNK_BYTES,
@@ -255,11 +256,13 @@ class PushStream:
         )
         try:
             end = await judge(partition.log, start)
+            follower_id, tier = self._hello.broker_id, partition.tier
+            if end is not None and tier is not None:
+                end = spare_gap(end, start, tier.gap, is_eligible=leadership.may_succeed(follower_id))
             if end is not None:
                 return end
             if find_leadership(self._partitions, start, self._hello) != (partition, leadership):
                 raise leadership_lost
-            follower_id, tier = self._hello.broker_id, partition.tier
             has_gap = tier is not None and tier.would_leave_gap(start.log_start_offset)
             if (has_gap and not leadership.may_succeed(follower_id)) or leadership.lacks_tombstones(
                 follower_id, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch
