@@ -310,6 +310,11 @@ spec:
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "the newest backup is {{ $value | humanizeDuration }} old"}
+    - alert: StreamkeepDeletionHeld
+      expr: max by (namespace) (streamkeep_deletion_held_partitions) > 0
+      for: 30m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $value }} partitions keep every record until `streamctl backup apply-retention`"}
 
   - name: streamkeep-connect
     rules:

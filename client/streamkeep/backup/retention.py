@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from streamkeep.admin.mirror_topics import alter_mirrors
+from streamkeep.admin.tier import TierAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.archive import in_parallel
 from streamkeep.backup.plans import held_limits
@@ -135,7 +136,7 @@ async def _too_large(client: Client, topics: Collection[TopicInfo]) -> list[Find
 
 async def _sizes(client: Client, topics: Collection[TopicInfo]) -> dict[TopicPartition, int]:
     """Return the size of each partition whose leader answers, with its records in the bucket."""
-    admin = admin_of(client)
+    admin = TierAdmin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
     tiered = {it.name for it in topics if it.is_tiered and not is_compacted(settings_in(it))}
     leaders = {
         (it.name, each.partition): each.leader

@@ -7,7 +7,7 @@ from streamkeep.backup import plans, restoring, tiers
 from streamkeep.mirror.logs.appending import Appender
 from streamkeep.mirror.operations import truncation
 from streamkeep_broker.tier import planning, uploader
-from streamkeep_coordinator.metadata import mirrors
+from streamkeep_coordinator.metadata import holds, mirrors
 from tests.sim.backups import tiered_mirrors
 from tests.sim.backups.story import run_seed
 from tests.sim.mutant import Mutant, look_with
@@ -35,6 +35,10 @@ def reuse_offsets():
 
 def keep_retention():
     return patch.object(plans, "held_retention", lambda backup, source: None)
+
+
+def end_holds_at_any_change():
+    return patch.object(holds, "ends_hold", lambda change, overrides: True)
 
 
 def leave_transactions_open():
@@ -81,6 +85,7 @@ MUTANTS = _OF_MIRRORS + tuple(
         ("restore-new-origin", "a restored topic gets a new origin id", forget_origin_ids),
         ("restore-no-skip", "a restore reuses the offsets of lost records", reuse_offsets),
         ("restore-retains", "retention deletes what a restore has brought back", keep_retention),
+        ("hold-ends-at-apply", "`topic apply` ends a restore's hold", end_holds_at_any_change),
         ("restore-left-open", "a restore leaves the point's transactions open", leave_transactions_open),
     )
 )

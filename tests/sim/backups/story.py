@@ -12,6 +12,9 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 
+from streamctl.cluster import Cluster
+from streamctl.commands.topic.applying import apply_topics
+from streamctl.commands.topic.changes import NewTopic
 from streamkeep import Consumer, Producer
 from streamkeep.backup import BackupError, apply_retention, create_backup, restore_backup, verify_backup
 from streamkeep.errors import StreamkeepError
@@ -202,7 +205,9 @@ async def have_an_accident(world, rng):
 
 
 async def check_retention(world):
-    """Let the west's retention see a time at which the records of `old` have expired."""
+    """Deploy the topic `old` again, and let the west's retention see a time at which it has expired."""
+    cluster = Cluster(world.west.client, world.west.admin, warn=lambda _: None)
+    await apply_topics(cluster, {"old": NewTopic(1, None, {"retention_ms": str(OLD_MS)})}, dry_run=False)
     for host in world.west.cluster.brokers.values():
         clock = host.machine.component.logs.retention_clock
         clock.now_ms = partial(int, clock.now_ms() + 2 * OLD_MS)

@@ -105,6 +105,7 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepObjectUnreadable": {f"streamkeep_tier_unreadable_partitions{{{LABELS}}}": "1"},
     "StreamkeepSweepStopped": {f"streamkeep_tier_blocked_sweeps{{{LABELS}}}": "1"},
     "StreamkeepBackupOld": {f"streamkeep_backup_last_success_timestamp_seconds{{{LABELS}}}": str(-2 * DAY_S)},
+    "StreamkeepDeletionHeld": {f"streamkeep_deletion_held_partitions{{{LABELS}}}": "6"},
     "StreamkeepCertificateExpiresSoon": {EXPIRY: str(13 * DAY_S)},
     "StreamkeepCertificateAboutToExpire": {EXPIRY: str(DAY_S)},
     "StreamkeepTlsFilesRejected": {f'streamkeep_tls_files_rejected{{{LABELS}, listener="default"}}': "1"},

@@ -5,6 +5,8 @@ from streamkeep_broker.kafka.wire import configs
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, ConfigSource, ResourceType
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.metadata import DESCRIBE_CLUSTER, DescribeClusterRequest
+from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
+from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY
 from tests.support.kafka.simulated import run_kafka_world
 from tests.unit.broker.kafka.test_administration import alter, describe
 from tests.unit.broker.kafka.test_groups import commit, committed
@@ -120,3 +122,16 @@ def test_committing_the_earliest_offset_moves_a_group_to_the_log_start():
         assert await committed(client, "g", [("t", 0)]) == [3]
 
     run_kafka_world(story, brokers=1)
+
+
+@three_brokers
+async def test_replacing_a_topics_configs_ends_its_hold_only_with_a_new_retention(world, client):
+    await create(client, {0: [1]})
+    held = AlterTopicSettings(name="t", set={"retention_ms": "5000"}, deletion_hold={"cause": HOLD_RECOVERY})
+    async with world.client() as native:
+        admin = Admin(native)
+        await admin.alter_settings_of_topics([held])
+        await describe(client, "t")
+        for values, stays in (({"retention.ms": "5000"}, True), ({}, True), ({"retention.ms": "9"}, False)):
+            assert not await replace_all(client, "t", values)
+            assert (await admin.describe_topic("t")).HasField("deletion_hold") == stays
