@@ -14,6 +14,7 @@ from streamkeep_common.errors import NoQuorumError, NotLeaderError, StreamkeepEr
 from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_OFFSETS
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
+    COMPACTED_END,
     EARLIEST,
     EPOCH_END,
     LATEST,
@@ -30,6 +31,7 @@ from streamkeep_proto.v1.broker_pb2 import (
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
+    OffsetPosition,
 )
 
 
@@ -110,7 +112,17 @@ async def epoch_end(client: Client, topic_partition: TopicPartition, epoch: int)
 
     Raises the partition's error if the lookup does not succeed within the client's request timeout.
     """
+    return await _offset_at(client, topic_partition, EPOCH_END, epoch)
 
+
+async def compacted_end(client: Client, topic_partition: TopicPartition) -> int:
+    """Return the offset below which the leader has compacted its log. Raises as `epoch_end` does."""
+    return await _offset_at(client, topic_partition, COMPACTED_END)
+
+
+async def _offset_at(
+    client: Client, topic_partition: TopicPartition, position: OffsetPosition.ValueType, epoch: int = 0
+) -> int:
     async def ask(address: str, asked: list[Asked[None]], call_s: float) -> Sequence[ListedOffset]:
         (item,) = asked
         request = ListOffsetsRequest(isolation=READ_UNCOMMITTED)
@@ -118,7 +130,7 @@ async def epoch_end(client: Client, topic_partition: TopicPartition, epoch: int)
             topic_id=item.topic_id,
             partition=topic_partition.partition,
             leader_epoch=item.leader_epoch,
-            position=EPOCH_END,
+            position=position,
             epoch=epoch,
         )
         return (await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)).offsets

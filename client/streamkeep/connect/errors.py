@@ -30,3 +30,11 @@ class Unavailable(Exception):
 class Refused(Exception):
     """Raised when retrying cannot help, as with a wrong setting. The task stops until the connector is
     changed or restarted. The message should say what to do."""
+
+
+def rewrite_advice(sink: str) -> str:
+    """Return the end of a sentence that says how to make a sink write all its records again."""
+    return (
+        f"stop the sink, empty its tables or folders, and run `streamctl connect offsets {sink} --reset`, "
+        "provided that its topics still have all the rows"
+    )

@@ -88,6 +88,18 @@ class TopicSpec:
     settings: Mapping[str, str] = field(default_factory=dict)
 
 
+class Columns(NamedTuple):
+    """All the fields that some records of a topic have, according to a table, a header row or a schema."""
+
+    topic: str
+    types: tuple[tuple[str, str], ...]
+    """The name and the kind of each, in order. The kind may be empty."""
+    table: str = ""
+    """The database table, if the records come from one."""
+    aliases: frozenset[str] = frozenset()
+    """The earlier names by which transforms still find fields."""
+
+
 class Partition(NamedTuple):
     """A partition that a sink reads.
 

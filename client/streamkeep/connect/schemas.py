@@ -7,7 +7,7 @@ them. It would ignore a new setting of the definition, and then reject every rec
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -144,8 +144,11 @@ class SchemaDecoder:
             self._strings[path] = kind
 
 
-def schema_decoder(sink: object, context: Context) -> SchemaDecoder | None:
-    """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused."""
+def schema_decoder(sink: object, context: Context, hidden: Collection[str] = ()) -> SchemaDecoder | None:
+    """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused.
+
+    The names in `hidden` stay aliases of their fields through every later version of a schema.
+    """
     if not isinstance(sink, RegistrySettings):
         return None
     access = {
@@ -163,6 +166,7 @@ def schema_decoder(sink: object, context: Context) -> SchemaDecoder | None:
 
         reader = JsonReader(
             sink.schema_registry,
+            traced_names=hidden,
             **access,
             timeout_ms=TIMEOUT_MS,
             plain_unions=sink.schema_registry_plain_unions,

@@ -22,6 +22,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.limits import MAX_RECORDS_PER_BATCH
 from streamkeep_common.records import FRAME_HEADER_BYTES, decode_batch, verify_batch
+from streamkeep_common.records.frame import TOMBSTONES_DROPPED
 from streamkeep_common.records.markers import AbortedBatches
 from streamkeep_proto.v1.broker_pb2 import READ_COMMITTED, FetchedPartition, FetchStart
 from streamkeep_proto.v1.records_pb2 import RecordBatch
@@ -84,6 +85,8 @@ class PartitionReader:
         """Whether a rebalance has paused the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0
         """The leader epoch of the last record before the position, or 0 if unknown."""
+        self.dropped_end = 0
+        """The end of the last fetched batch from which compaction has dropped tombstones or markers."""
         self.credit_bytes = 0
         """With a window of 0, how much the broker may still send. A large batch makes it negative."""
         self._window_bytes = window_bytes
@@ -185,6 +188,8 @@ class PartitionReader:
                 self.begins_anywhere = False
                 self.damages = 0
                 self._last_read_epoch = batch.leader_epoch
+                if batch.leader_flags & TOMBSTONES_DROPPED:
+                    self.dropped_end = next_offset
         if fetched.next_offset > self.fetch_offset:
             self._fail_on_gap(fetched.next_offset)
 

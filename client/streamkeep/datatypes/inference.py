@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import timedelta
 from decimal import Decimal
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from streamkeep.datatypes.columns import NON_FINITE, common_type, kind_of
@@ -83,6 +83,26 @@ _HOLDS = {
 }
 """The kinds of values that each kind of column holds."""
 
+FieldPath = tuple[str, ...]
+"""The names of a column and of the members that lead to a part of it. Items have the path of their list."""
+
+
+class Decimals(NamedTuple):
+    """What the values of a decimal field need."""
+
+    declared: ColumnType | None
+    """Their type, if its scale does not depend on the values."""
+    whole_digits: int
+    places: int
+    """The most places without trailing zeros."""
+
+    def fit(self, decimal: ColumnType) -> bool:
+        precision, scale = decimal.size or (0, 0)
+        return self.places <= scale and self.whole_digits <= precision - scale
+
+
+DecimalChoice = Callable[[FieldPath, Decimals], ColumnType]
+
 
 class Shape:
     """What is known of the values of one field, or of one part of a nested field.
@@ -97,7 +117,7 @@ class Shape:
         self._kinds: set[str] = set()
         self._items: Shape | None = None
         self._expected: ColumnType | None = None
-        self._scale = self._whole_digits = 0
+        self._scale = self._places = self._whole_digits = 0
         self._needs_nanoseconds = self._exceeds_nanoseconds = self._lacks_seconds = False
 
     @classmethod
@@ -162,6 +182,25 @@ class Shape:
     def column_type(self) -> ColumnType:
         """Return the type for these values. It is NULL if nothing is known of them."""
         return self._exact_type() or TEXT
+
+    def with_decimals(self, column_type: ColumnType, choose: DecimalChoice, path: FieldPath) -> ColumnType:
+        """Return the type for these values with each decimal part replaced by what `choose` returns."""
+        if column_type.kind == "struct":
+            members = column_type.members.items()
+            return struct_type(
+                {
+                    name: self.members[name].with_decimals(each, choose, (*path, name))
+                    for name, each in members
+                }
+            )
+        if column_type.children:
+            item = self._item_shape().with_decimals(column_type.children[-1], choose, path)
+            return column_type._replace(children=(*column_type.children[:-1], item))
+        if column_type.kind != "decimal":
+            return column_type
+        are_integers = (self._expected or ANY).kind in ("any", "integer") and not self._scale
+        declared = column_type if column_type == self._expected or are_integers else None
+        return choose(path, Decimals(declared, self._whole_digits, self._places))
 
     def text_holds(self) -> tuple[str, ColumnType | None] | None:
         """For a text column whose values all look like "integers", "numbers", "times" or "durations", return
@@ -228,7 +267,10 @@ class Shape:
             self._measure(Decimal(number))
 
     def _measure(self, number: Decimal) -> None:
-        self._scale = max(self._scale, -int(number.as_tuple().exponent))
+        _, digits, exponent = number.as_tuple()
+        self._scale = max(self._scale, scale := -int(exponent))
+        if scale > self._places and number:
+            self._places = max(self._places, scale - len(digits) + len(bytes(digits).rstrip(b"\0")))
         self._whole_digits = max(self._whole_digits, number.adjusted() + 1 if number else 0)
 
     def _add_texts(self, texts: Iterable[str]) -> None:

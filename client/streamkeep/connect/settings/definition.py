@@ -66,6 +66,10 @@ class Definition:
     """Whether a sink fails (`refuse`) or continues (`skip`) if records expire before it has
     processed them.
     """
+    on_missed_deletions: Literal["warn", "refuse"] = "warn"
+    """Whether a sink posts a notice and continues (`warn`) or fails (`refuse`) if compaction may have removed
+    tombstones before it has read them.
+    """
     new_topics: NewTopics = field(default_factory=NewTopics)
     """The settings of the topics that the connector creates."""
     config: dict[str, Any] = field(default_factory=dict, repr=False)

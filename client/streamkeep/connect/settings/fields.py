@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from difflib import SequenceMatcher, get_close_matches
 
 from streamkeep.connect.settings.schema import suggestion
 from streamkeep.connect.settings.transforms import Cast, Drop, Mask, Rename, Route, Transform
@@ -13,6 +14,9 @@ class FieldRules:
 
     def __init__(self, transforms: Sequence[Transform] = ()) -> None:
         self._transforms = transforms
+        edits = (each for each in transforms if isinstance(each, Rename | Drop | Mask | Cast))
+        self.named = {name for each in edits for name in each.fields}
+        self.hidden = set(filter(self.hides, self.named))
 
     def hides(self, name: str) -> bool:
         """Return whether the input field is masked or dropped, assuming that custom transforms keep it."""
@@ -23,8 +27,11 @@ class FieldRules:
                 return True
         return False
 
-    def unmatched(self, names: Iterable[str]) -> list[str]:
-        """Return a message for each field that a transform names and that the input fields do not provide."""
+    def unmatched(self, names: Iterable[str], *, only_misspelled: bool = False) -> list[str]:
+        """Return a message for each field that a transform names and that the input fields do not provide.
+
+        With `only_misspelled`, a field counts only if there is one of a similar name.
+        """
         present, messages = set(names), []
         for each in self._transforms:
             if isinstance(each, Route):
@@ -35,9 +42,32 @@ class FieldRules:
                 f"the transform '{type(each).__name__.lower()}' names the field '{name}', which the records "
                 f"do not have{suggestion(name, sorted(present))}"
                 for name in sorted(set(each.fields) - present)
+                if not only_misspelled
+                or get_close_matches(name.lower(), [*map(str.lower, present - self.named)])
             ]
             if isinstance(each, Rename):
                 present = {each.fields.get(name, name) for name in present}
             elif isinstance(each, Drop):
                 present -= each.fields
         return messages
+
+    def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+        """Yield each hidden column that is gone, and the new, visible column of its type that has its place.
+
+        `before` and `after` have the type of each column, in the table's order.
+        """
+        old, new = list(before), list(after)
+        unrelated = {
+            name for each in self._transforms if isinstance(each, Mask | Drop) for name in each.unrelated
+        }
+        for _, start, end, new_start, new_end in SequenceMatcher(
+            None, old, new, autojunk=False
+        ).get_opcodes():
+            for index, name in enumerate(old[start:end]):
+                if name not in self.hidden or name in after:
+                    continue
+                # Dropped columns move a renamed one to the left, and added ones come after it.
+                places = new[new_start:new_end][: index + 1]
+                alike = [each for each in places if each not in before and after[each] == before[name]]
+                if alike and alike[-1] not in self.hidden | unrelated:
+                    yield name, alike[-1]

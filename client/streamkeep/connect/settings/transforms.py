@@ -119,6 +119,8 @@ class Drop(_RowTransform):
 
     fields: frozenset[str]
     """The names of the fields to remove."""
+    unrelated: frozenset[str] = frozenset()
+    """New columns that have the place of one of `fields`, but are not that column under a new name."""
 
     def edit(self, row: Row) -> Row:
         return {name: value for name, value in row.items() if name not in self.fields}
@@ -132,6 +134,8 @@ class Mask(_RowTransform):
     """The names of the fields to mask."""
     replacement: str | int = "****"
     """The value to write in place of each masked value."""
+    unrelated: frozenset[str] = frozenset()
+    """New columns that have the place of one of `fields`, but are not that column under a new name."""
 
     def edit(self, row: Row) -> dict[str, Any]:
         return row | {name: self.replacement for name in self.fields if row.get(name, _NULL) != _NULL}

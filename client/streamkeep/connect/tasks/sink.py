@@ -6,18 +6,22 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import replace
 from functools import partial
+
+import msgspec
 
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
-from streamkeep.connect.errors import Refused
+from streamkeep.connect.errors import Refused, rewrite_advice
 from streamkeep.connect.records import Range
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
+from streamkeep.connect.tasks.deletions import DeletionWatch
+from streamkeep.connect.tasks.field_watch import FieldWatch
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.recoveries import recoveries_of, recovery_offsets
 from streamkeep.connect.tasks.runtime import Runtime
@@ -25,10 +29,11 @@ from streamkeep.connect.tasks.sink_consumer import PartitionBuffer, SinkInput, S
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import compacted_end
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import OffsetOutOfRangeError
+from streamkeep_common.errors import AuthorizationFailedError, InvalidRequestError, OffsetOutOfRangeError
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.topics import is_internal
 
@@ -58,10 +63,12 @@ class SinkRun:
         self._input = SinkInput(self._consumer, runtime.client.clock, runtime.client.metadata.view)
         self._producer = Producer(runtime.client)
         self._dead_letters = DeadLetters(definition, progress.context, self._producer)
-        self._writer = SinkWriter(factory, progress, self._dead_letters)
+        self._fields = FieldWatch(factory.transforms, progress.context, self._topics)
+        self._writer = SinkWriter(factory, progress, self._dead_letters, self._fields)
         self._checkpoints = Checkpoints(runtime.offsets, runtime.client.rng.randbytes(8).hex())
         self._metadata = SinkMetadata(runtime.job.id)
         self._layout = ""
+        self._lacking_deletions: set[str] = set()
         self._ends: dict[TopicPartition, int] = {}
         """With `--once`, the end offset at which to stop, for each partition that the sink has not yet
         written that far.
@@ -93,11 +100,14 @@ class SinkRun:
                     raise Refused(f"there is no topic '{topic}'")
                 _logger.warning("%s: waiting for the topic '%s'", self._definition.name, topic)
         if self._runtime.job.once:
-            listed = (each.name for each in await ClusterAdmin(client).list_topics())
-            for topic in {*self._definition.topics, *filter(self._reads, listed)}:
+            for topic in await self._topics():
                 self._ends |= await self._consumer.end_offsets(await self._consumer.partitions_for(topic))
         await self._input.join(self._definition)
         self._progress.opened()
+
+    async def _topics(self) -> set[str]:
+        listed = (each.name for each in await ClusterAdmin(self._runtime.client).list_topics())
+        return {*self._definition.topics, *filter(self._reads, listed)}
 
     def _reads(self, topic: str) -> bool:
         """Return whether the sink reads the topic. `topic_pattern` never selects internal topics or the
@@ -114,6 +124,28 @@ class SinkRun:
             await self._input.poll(max(0, timeout_s))
         except OffsetOutOfRangeError as error:
             await self._skip_deleted(error)
+        for buffer in self._input.owned():
+            lag_ms, buffer.deletions.lag_at_gap_ms = buffer.deletions.lag_at_gap_ms, None
+            if lag_ms is not None and not getattr(self._writer.sink, "ignores_tombstones", False):
+                await self._check_deletions(buffer.key.topic, lag_ms)
+
+    async def _check_deletions(self, topic: str, lag_ms: int) -> None:
+        """Report a gap that compaction has left, unless tombstones last longer than the sink's lag."""
+        if topic in self._lacking_deletions:
+            return
+        with suppress(AuthorizationFailedError):  # Without the setting, the suspicion stands.
+            settings = await ClusterAdmin(self._runtime.client).describe_topic_settings(topic)
+            if lag_ms < int(settings["delete_retention_ms"].value):
+                return
+        problem = (
+            f"the sink may have missed deletions in {topic}, because compaction has removed tombstones or "
+            "transaction markers that it had not read (see the topic's delete_retention_ms). To remove rows "
+            f"that were deleted, {rewrite_advice(self._definition.name)}"
+        )
+        if self._definition.on_missed_deletions == "refuse":
+            raise Refused(f'{problem}. To continue with them, set on_missed_deletions = "warn"')
+        await self._progress.context.notices.post(f"deletions:{topic}", problem, is_new=True)
+        self._lacking_deletions.add(topic)
 
     async def _skip_deleted(self, error: OffsetOutOfRangeError) -> None:
         starts = await self._consumer.beginning_offsets(self._input.buffers)
@@ -161,19 +193,35 @@ class SinkRun:
         records that it has not read.
         """
         offset, metadata = fallback
+        own = self._own_checkpoint(committed)
         if isinstance(self._writer.sink, TransactionalSink):
             buffer.start = await self._writer.sink.stored_offset(buffer.partition)
             await self._refuse_reused(buffer, committed)
             buffer.end = buffer.start or offset
+            metadata, is_new = (own or fallback).metadata, not buffer.start
         else:
-            if (
-                committed is not None
-                and (found := metadata_of(committed) or self._metadata).id == self._metadata.id
-            ):
-                offset, metadata = committed.offset, found
+            offset, metadata = own or fallback
             buffer.start = buffer.end = offset
             buffer.plan = metadata if (metadata.until or 0) > offset else None
+            is_new = metadata is self._metadata or not (offset or buffer.plan)
+        buffer.deletions = await self._deletion_watch(buffer, None if is_new else metadata)
         await self._commit(buffer, buffer.end, buffer.plan or self._metadata)
+
+    def _own_checkpoint(self, committed: CommittedOffset | None) -> Checkpoint | None:
+        """Return the group's offset, unless an earlier connector of this name has committed it."""
+        if committed is None or (found := metadata_of(committed) or self._metadata).id != self._metadata.id:
+            return None
+        current_ms = found.current_ms or committed.commit_time_ms  # 0.3 and `group reset` store no time.
+        return Checkpoint(committed.offset, msgspec.structs.replace(found, current_ms=current_ms))
+
+    async def _deletion_watch(self, buffer: PartitionBuffer, stored: SinkMetadata | None) -> DeletionWatch:
+        client = self._runtime.client
+        now_ms = client.clock.now_ms()
+        end, current_ms = (stored.compacted_end, stored.current_ms) if stored else (0, now_ms)
+        if stored is None:
+            with suppress(InvalidRequestError):  # An older broker does not tell, so only the time counts.
+                end = await compacted_end(client, buffer.key)
+        return DeletionWatch(buffer.end, now_ms, compacted_end=end, current_ms=current_ms)
 
     async def _refuse_reused(self, buffer: PartitionBuffer, committed: CommittedOffset | None) -> None:
         """Raise Refused if the stored offset has passed a forced recovery without the cluster's knowledge."""
@@ -197,6 +245,10 @@ class SinkRun:
                 )
 
     async def _commit(self, buffer: PartitionBuffer, offset: int, metadata: SinkMetadata) -> None:
+        watch = buffer.deletions
+        metadata = msgspec.structs.replace(
+            metadata, compacted_end=watch.compacted_end, current_ms=watch.written(offset)
+        )
         await self._input.commit(buffer, offset, metadata)
         if not isinstance(self._writer.sink, TransactionalSink):
             copied = await self._checkpoints.send(
@@ -232,7 +284,9 @@ class SinkRun:
             await self._writer.write(span, buffer.take(span), commit_plan)
         else:
             factory = await _with_layout(self._runtime, self._factory, plan.layout)
-            async with aclosing(SinkWriter(factory, self._progress, self._dead_letters)) as writer:
+            async with aclosing(
+                SinkWriter(factory, self._progress, self._dead_letters, self._fields)
+            ) as writer:
                 await writer.open()
                 await writer.write(span, buffer.take(span), commit_plan)
         await self._commit(buffer, span.end, self._metadata)

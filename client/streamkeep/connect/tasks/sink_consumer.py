@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from bisect import bisect_left
+from collections import defaultdict
 from contextlib import suppress
 from itertools import repeat
 from operator import attrgetter
@@ -16,6 +17,7 @@ from streamkeep.connect.connector import Batching
 from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of
 from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.tasks.deletions import DeletionWatch
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
@@ -32,11 +34,15 @@ class SinkMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     If `until` is set, the sink has begun to write the records from the committed offset up to `until`, and
     must repeat exactly that range after a crash. `layout` is then the hash of the settings to repeat it with.
     A TransactionalSink repeats nothing, and sets `until` only for its first write after a forced recovery.
+
+    `compacted_end` and `current_ms` are the state of the partition's DeletionWatch.
     """
 
     id: str
     until: int | None = None
     layout: str = ""
+    compacted_end: int = 0
+    current_ms: int = 0
 
 
 class PartitionBuffer:
@@ -61,6 +67,7 @@ class PartitionBuffer:
         """How many forced recoveries the partition had been through at this buffer's latest write."""
         self.records: list[Record] = []
         self.since_s = 0.0
+        self.deletions = DeletionWatch()
 
     @property
     def memory_bytes(self) -> int:
@@ -130,10 +137,15 @@ class SinkInput:
                     batches = await self._consumer.next_batches()
         finally:
             self._polling = None
+        offsets, now_ms = defaultdict(list), self._clock.now_ms()
         for batch in batches:
+            offsets[batch.topic_partition].append(batch.offsets)
             self.buffers[batch.topic_partition].add(batch, self._clock.monotonic())
         for buffer in self.owned():
             buffer.end = self._consumer.position(buffer.key)
+            dropped_end = self._consumer.member.readers[buffer.key].dropped_end
+            is_end = self._consumer.lag(buffer.key) == 0
+            buffer.deletions.read(offsets[buffer.key], buffer.end, dropped_end, now_ms, is_end=is_end)
 
     def owned(self) -> list[PartitionBuffer]:
         return [each for each in self.buffers.values() if self._owns(each)]

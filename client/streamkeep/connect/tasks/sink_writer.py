@@ -14,9 +14,10 @@ from streamkeep.connect.errors import Rejected, Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of
 from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
 from streamkeep.connect.settings.factory import Factory
-from streamkeep.connect.settings.transforms import Transform
+from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
+from streamkeep.connect.tasks.field_watch import FieldWatch, published_columns
 from streamkeep.connect.tasks.progress import Progress, error_text
 from streamkeep.connect.tasks.recoveries import recovery_offsets
 from streamkeep.connect.tasks.sink_consumer import offset_of
@@ -31,7 +32,10 @@ class SinkWriter:
 
     sink: Any
 
-    def __init__(self, factory: Factory, progress: Progress, dead_letters: DeadLetters) -> None:
+    def __init__(
+        self, factory: Factory, progress: Progress, dead_letters: DeadLetters, fields: FieldWatch
+    ) -> None:
+        self._fields = fields
         self._factory = factory
         self._progress = progress
         self._dead_letters = dead_letters
@@ -41,7 +45,8 @@ class SinkWriter:
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
-        self._decoder = self._decoder or schema_decoder(self.sink, self._progress.context)
+        hidden = FieldRules(self._factory.transforms).hidden
+        self._decoder = self._decoder or schema_decoder(self.sink, self._progress.context, hidden)
 
     async def aclose(self) -> None:
         await self._opened.aclose()
@@ -72,14 +77,16 @@ class SinkWriter:
     async def _transformed(self, originals: Sequence[Record]) -> tuple[list[Record], list[FailedRecord]]:
         """Decode and transform the records. Those that fail are returned as they are stored."""
         if self._decoder is None:
+            await self._fields.check(originals, published_columns(originals, have_schemas=False))
             return transform_all(self._factory.transforms, originals)
         await self._decoder.fetch_schemas(originals)
-        transforms: list[Transform] = [self._decoder, *self._factory.transforms]
         records, bad = [], []
         for start in range(0, len(originals), _RECORDS_PER_TURN):
-            good, failed = transform_all(transforms, originals[start : start + _RECORDS_PER_TURN])
+            decoded, damaged = transform_all([self._decoder], originals[start : start + _RECORDS_PER_TURN])
+            await self._fields.check(decoded, published_columns(decoded, have_schemas=True))
+            good, failed = transform_all(self._factory.transforms, decoded)
             records += good
-            bad += failed
+            bad += _as_stored(originals, dict(sorted((offset_of(it), why) for it, why in damaged + failed)))
             await asyncio.sleep(0)
         return records, bad
 
@@ -111,10 +118,7 @@ class SinkWriter:
         await self.open()
 
     async def _reject(self, originals: Sequence[Record], errors: Mapping[int, Exception]) -> None:
-        bad = [
-            FailedRecord(originals[bisect_left(originals, at, key=offset_of)], why)
-            for at, why in errors.items()
-        ]
+        bad = _as_stored(originals, errors)
         record, error = bad[0]
         if not self._factory.definition.dead_letters and not isinstance(error, Rejected):
             # The sink has not said that the record is bad, so a later attempt may succeed.
@@ -134,3 +138,10 @@ class SinkWriter:
         for delivery in deliveries:
             await delivery
         self._progress.rejected += len(bad)
+
+
+def _as_stored(originals: Sequence[Record], errors: Mapping[int, Exception]) -> list[FailedRecord]:
+    """Return the stored record at each of these offsets, with its error."""
+    return [
+        FailedRecord(originals[bisect_left(originals, at, key=offset_of)], why) for at, why in errors.items()
+    ]

@@ -21,6 +21,7 @@ from streamkeep.connect.errors import Refused, Rejected, Unavailable
 from streamkeep.connect.records import Batch, Record, size_of
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
+from streamkeep.connect.tasks.field_watch import FieldWatch, HasColumns
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import Runtime, stop_tasks
 from streamkeep.connect.tasks.source_output import SourceOutput
@@ -82,6 +83,7 @@ class PartReader:
         self._progress = progress
         self._output = SourceOutput(runtime, source, producer)
         self._dead_letters = DeadLetters(runtime.definition, progress.context, producer)
+        self._fields = FieldWatch(factory.transforms, progress.context, source.initial_topics)
         self._stored: dict[OffsetKey, Any] = {}
         self._transaction: Transaction[bytes, bytes] | None = None
         self._offsets: dict[OffsetKey, Any] = {}
@@ -145,6 +147,8 @@ class PartReader:
     async def _send(self, records: Sequence[Record]) -> list[FailedRecord]:
         if not self._transforms:
             return await self._send_counted(records, None)
+        layouts = self._source.columns_of(records) if isinstance(self._source, HasColumns) else ()
+        await self._fields.check(records, layouts)
         rejected = []
         for topic, run in groupby(records, attrgetter("topic")):
             good, bad = transform_all(self._transforms, list(run))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import logging
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -15,14 +17,21 @@ from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
 from streamkeep.datatypes.values import compact, with_quoted_floats
+from streamkeep.serializers import SchemaRegistryError, SchemaRegistryUnavailableError
 from streamkeep.serializers.registry.checking import AvroChecker, check_message
+from streamkeep.serializers.registry.client import Schema
 from streamkeep.serializers.registry.formats import JsonFormat
+from streamkeep.serializers.registry.former_names import tracing
+from streamkeep.serializers.registry.history import History, Reader
 from streamkeep.serializers.registry.serializer import (
     MAX_LOOKUPS,
     PREFIX_BYTES,
     RegistrySerializer,
+    _readable,
     _schema_id,
 )
+
+log = logging.getLogger(__name__)
 
 
 class DecodedJson(NamedTuple):
@@ -36,12 +45,15 @@ class DecodedJson(NamedTuple):
 class JsonReader(RegistrySerializer):
     """Unlike `JsonView`, it raises ValueError for data that it cannot decode, and never waits out an outage.
 
-    A failure of the registry raises SchemaRegistryError.
+    A failure of the registry raises SchemaRegistryError. Each of `traced_names` is reported as an alias of
+    the field that has had it in any version of the subject.
     """
 
-    def __init__(self, url: str, **access: Any) -> None:
+    def __init__(self, url: str, *, traced_names: Collection[str] = (), **access: Any) -> None:
         super().__init__(url, **access)
         self._validators: dict[int, JsonFormat | AvroChecker] = {}
+        self._traced_names = traced_names
+        self._versions: dict[tuple[str, int], Any] = {}
 
     schema_id = staticmethod(_schema_id)
 
@@ -57,6 +69,28 @@ class JsonReader(RegistrySerializer):
     def followed_versions(self) -> list[int]:
         """Return the versions that may once have been the newest for the data that it has read. It blocks."""
         return self._history.versions() if self._history else []
+
+    def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
+        reader = super()._follow(history, schema_id, schema)
+        if not self._traced_names:
+            return reader
+        own = self._compile_for_reading(schema_id, schema)
+        forms = []
+        for subject in history.newest:
+            with _warning_of_refusal(subject):
+                for number in self._client.version_numbers(subject, deleted=True):
+                    with _warning_of_refusal(subject):
+                        forms.append(self._format_of(subject, number))
+        return tracing(reader, own, [each for each in forms if type(each) is type(own)], self._traced_names)
+
+    def _format_of(self, subject: str, number: int) -> Any:
+        """Return the format of an Avro or a Protobuf version, or None for a JSON Schema. It blocks."""
+        if (subject, number) not in self._versions:
+            schema_id = self._client.version(subject, number, deleted=True).id
+            schema = _readable(partial(self._client.by_id, schema_id))
+            form = None if schema.type == "JSON" else self._compile_for_reading(schema_id, schema)
+            self._versions[subject, number] = form
+        return self._versions[subject, number]
 
     def to_json(self, data: bytes) -> DecodedJson:
         reader, payload = self._reader(data), data[PREFIX_BYTES:]
@@ -84,6 +118,19 @@ class JsonReader(RegistrySerializer):
             validator.check(data[PREFIX_BYTES:])
         else:
             validator.encode(value)
+
+
+@contextmanager
+def _warning_of_refusal(subject: str) -> Iterator[None]:
+    """Keep an old version that cannot be used from stopping records that do not need it."""
+    try:
+        yield
+    except SchemaRegistryUnavailableError:
+        raise
+    except SchemaRegistryError as error:
+        log.warning(
+            "masked or dropped fields may have other names in the subject %r: %s", subject, error.message
+        )
 
 
 def _time_text(value: object) -> str:

@@ -208,3 +208,26 @@ async def test_nan_is_a_string_in_records_and_stays_a_number_in_the_state(tap, p
     await tap.run({}, protocol=protocol, interval_seconds=0)
     assert json.loads(tap.batches[0].records[0].value) == row | {"n": ["NaN", "-Infinity"]}
     assert tap.given["state"] == cursor
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+@pytest.mark.parametrize(
+    ("stream", "metadata", "chosen"),
+    [
+        ({}, {}, ["FULL_TABLE", None]),
+        ({}, {"valid-replication-keys": ["at"]}, ["INCREMENTAL", "at"]),
+        ({}, {"valid-replication-keys": ["at", "id"]}, ["FULL_TABLE", None]),
+        ({"replication_key": "id"}, {"valid-replication-keys": ["at", "id"]}, ["INCREMENTAL", "id"]),
+        ({}, {"valid-replication-keys": ["at"], "replication-method": "LOG_BASED"}, ["LOG_BASED", None]),
+        ({}, {"valid-replication-keys": ["at"], "forced-replication-method": "FULL_TABLE"}, [None, None]),
+        ({"replication_method": "FULL_TABLE"}, {"valid-replication-keys": ["at"]}, [None, None]),
+    ],
+)
+async def test_a_stream_gets_a_method_unless_one_is_named(
+    tap, tmp_path, *, is_file, stream, metadata, chosen
+):
+    catalog = {"streams": [{"stream": "a", **stream, "metadata": [{"breadcrumb": [], "metadata": metadata}]}]}
+    (file := tmp_path / "catalog").write_text(json.dumps(catalog))
+    await tap.run({"discover": [catalog]}, catalog=str(file) if is_file else None)
+    given = tap.given["catalog"]["streams"][0]["metadata"][0]["metadata"]
+    assert [given.get("replication-method"), given.get("replication-key")] == chosen

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -14,10 +15,13 @@ import msgspec
 from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec, Unavailable
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
-from streamkeep.connect.connectors.files.reading.listing import File, list_files
+from streamkeep.connect.connectors.files.reading.listing import File, Selection, format_by_name
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
 from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
+from streamkeep.connect.records import Columns
+from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.tasks.field_watch import HasColumns
 from streamkeep.datatypes.declarations import TEXT, types_header
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, check_formats, read_instant
 from streamkeep.datatypes.values import decode_object, excerpt, key_of
@@ -37,7 +41,7 @@ _NAMES_SHOWN = 10
 
 
 @dataclass(kw_only=True)
-class FilesSource(CsvOptions, Source[Offset]):
+class FilesSource(CsvOptions, Source[Offset], HasColumns):
     """Reads CSV, JSON Lines and Parquet files into a topic, one JSON record per row, exactly once."""
 
     path: str
@@ -82,14 +86,27 @@ class FilesSource(CsvOptions, Source[Offset]):
         self._key_fields = tuple(self.key.split(",")) if isinstance(self.key, str) else self.key
         self._scanner: Scanner | None = None
         self._skipped: list[str] = []
+        self._doubled: set[str] = set()
 
     async def check(self) -> None:
         """Parse the first chunk of each file, and raise Refused if a row would be rejected."""
         self._require_path()
-        for file in await asyncio.to_thread(self._list):
-            steps = Scanner({}, self.encoding, self, 0).scan([file], _now_s())
+        files, selection = await asyncio.to_thread(self._list)
+        layouts: list[Columns] = []
+        for file in files:
+            steps = Scanner({}, self.encoding, self, 0).scan([file], selection, _now_s())
             if (batch := await asyncio.to_thread(self._next_batch, steps)) and batch.rejected:
                 raise Refused(batch.rejected[0][1])
+            layouts += self.columns_of(batch.records) if batch else ()
+        found = {name for each in layouts for name, _ in each.types}
+        for problem in FieldRules(self.context.transforms).unmatched(found) if found else ():
+            log.warning("%s", problem)
+
+    def columns_of(self, records: Sequence[Record]) -> Iterator[Columns]:
+        """Yield the columns of the CSV and Parquet files that these records of the source come from."""
+        for (_, name), record in {each.headers[0]: each for each in records}.items():
+            if record.value and (self.format or format_by_name(name.decode())) in ("csv", "parquet"):
+                yield Columns(self.topic, tuple((each, "") for each in decode_object(record.value)))
 
     async def initial_topics(self) -> list[str]:
         """Return the configured topic, so that it is created even before the first file appears."""
@@ -116,6 +133,9 @@ class FilesSource(CsvOptions, Source[Offset]):
             await asyncio.sleep(wait_s)
             steps = self._steps(self._scanner)
             while batch := await asyncio.to_thread(self._next_batch, steps):
+                while self._scanner.losses:
+                    name, problem = self._scanner.losses.popitem()
+                    await self.context.notices.post(f"file:{name}", problem, is_new=True)
                 yield batch
             if not (once and self._scanner.waiting):
                 return
@@ -129,8 +149,9 @@ class FilesSource(CsvOptions, Source[Offset]):
             error = Refused if self.context.once else Unavailable
             raise error(f"path: {self._root.absolute()} does not exist (wildcards belong in pattern)")
 
-    def _list(self) -> list[File]:
-        files, skipped = list_files(self._root, self.pattern, self.format)
+    def _list(self) -> tuple[list[File], Selection]:
+        selection = Selection(self._root, self.pattern, self.format, self.context.policy)
+        files, skipped = selection.files()
         if skipped and skipped != self._skipped:
             message = (
                 f"the format of {skipped[:_NAMES_SHOWN]} is unknown; "
@@ -140,17 +161,30 @@ class FilesSource(CsvOptions, Source[Offset]):
                 raise Refused(message)
             log.warning("skipping files: %s", message)
         self._skipped = skipped
-        for link in (file.path for file in files if file.path.is_symlink()):
-            self.context.policy.checked_file(str(link))
+        self._check_links(files)
         if any(file.format == "parquet" for file in files):
             require_parquet()
-        return files
+        return files, selection
+
+    def _check_links(self, files: list[File]) -> None:
+        counts = Counter(file.signature for file in files)
+        for link in (file for file in files if file.path.is_symlink()):
+            self.context.policy.checked_file(str(link.path))
+            if counts[link.signature] > 1 and link.name not in self._doubled:
+                self._doubled.add(link.name)
+                log.warning(
+                    "%r is a link to a file that is read too, so its lines arrive twice; "
+                    "set pattern to leave the link out",
+                    link.name,
+                )
 
     def _steps(self, scanner: Scanner) -> Iterator[Step]:
-        files = self._list()
-        yield from scanner.scan(files, _now_s())
+        files, selection = self._list()
+        yield from scanner.scan(files, selection, _now_s())
         if files:  # an empty folder may be a volume that is not mounted
-            yield from scanner.forget(_now_s() - (0 if self.context.once else _FORGET_AFTER_S), self.pattern)
+            yield from scanner.forget(
+                _now_s() - (0 if self.context.once else _FORGET_AFTER_S), self.pattern, selection
+            )
         elif self.context.once:
             log.warning("no files to read in %r", self.path)
         self.context.details.update(

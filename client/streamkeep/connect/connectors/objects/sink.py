@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import timedelta
+from itertools import chain, islice
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from obstore.exceptions import AlreadyExistsError, BaseError
 
 from streamkeep.connect import Secret, Unavailable
+from streamkeep.connect.connectors.files.writing.destination import Destination, Listed
 from streamkeep.connect.connectors.files.writing.folder import Folder
-from streamkeep.connect.connectors.files.writing.partitioned_sink import Destination, PartitionedSink
+from streamkeep.connect.connectors.files.writing.partitioned_sink import PartitionedSink
 from streamkeep_common.seams.buckets.library import cause_of, open_store
 from streamkeep_common.seams.buckets.threads import RequestThreads
 from streamkeep_common.seams.real.workers import RealWorkers
@@ -65,7 +67,7 @@ class Bucket:
             raise ValueError(
                 "url: must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or a folder"
             )
-        self._url = url
+        self.location = url.rstrip("/")
         self._is_conditional = options.get("conditional_put") != "disabled"
         try:
             # The library retries only briefly. The runtime retries longer outages and shows them in the
@@ -97,6 +99,23 @@ class Bucket:
         listing = await self._request("list", lambda: self._store.list_with_delimiter(folder))
         return [each["path"].rpartition("/")[2] for each in listing["objects"]]
 
+    async def parquet_files(self, folder: str, limit: int) -> list[Listed]:
+        """Return up to `limit` of the Parquet files in a folder and below it."""
+
+        def listing() -> list[Listed]:
+            objects = chain.from_iterable(self._store.list(folder))
+            files = islice((each for each in objects if each["path"].endswith(".parquet")), limit)
+            return [Listed(each["last_modified"].timestamp(), each["path"], each["size"]) for each in files]
+
+        return await self._request("list", listing)
+
+    async def read_end(self, file: Listed, size: int) -> bytes:
+        """Return the last `size` bytes of an object."""
+        start = max(0, file.size - size)
+        return await self._request(
+            "read from", lambda: bytes(self._store.get_range(file.name, start=start, end=file.size))
+        )
+
     async def _request(self, action: str, request: Callable[[], T]) -> T:
         # The library's asynchronous calls abort the process if the interpreter exits as one completes, and
         # with `asyncio.to_thread` a hung request would keep it from exiting.
@@ -104,7 +123,7 @@ class Bucket:
         try:
             return await threads.run(request)
         except (BaseError, OSError) as error:
-            raise Unavailable(f"cannot {action} {self._url}: {_cause(error)}") from None
+            raise Unavailable(f"cannot {action} {self.location}: {_cause(error)}") from None
         finally:
             await threads.close()
 

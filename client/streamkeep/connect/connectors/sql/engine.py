@@ -87,7 +87,7 @@ def translated_errors() -> Iterator[None]:
 
 
 @contextmanager
-def rejecting_bad_rows() -> Iterator[None]:
+def rejecting_bad_rows(hint: str = "") -> Iterator[None]:
     try:
         yield
     except (sa.exc.DBAPIError, psycopg.Error) as error:
@@ -96,7 +96,7 @@ def rejecting_bad_rows() -> Iterator[None]:
         if sqlstate.startswith(_ROW_SQLSTATES) or isinstance(
             error, sa.exc.DataError | sa.exc.IntegrityError | psycopg.DataError
         ):
-            raise Rejected(f"the record does not fit its table: {cause}") from error
+            raise Rejected(f"the record does not fit its table: {cause}{hint}") from error
         raise
 
 

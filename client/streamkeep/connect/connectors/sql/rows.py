@@ -125,13 +125,25 @@ def plan_runs(table: Table, entries: Iterable[Entry], settings: Settings) -> lis
         try:
             row = _row(table, key, fields or {}, settings)
         except ValueError as error:
-            raise Rejected(f"the record does not fit the table {table.name}: {error}", position) from error
+            hint = binary_key_hint([key]) if fields is None else ""
+            raise Rejected(
+                f"the record does not fit the table {table.name}: {error}{hint}", position
+            ) from error
         other_key = _other_key(table, key, settings) if fields is None and key else None
         shape = (fields is None, tuple(row))
         if not runs or runs[-1][:2] != shape or other_key or runs[-1].other_key:
             runs.append(Run(*shape, [], other_key))
         runs[-1].rows.append(tuple(row.values()))
     return runs
+
+
+def binary_key_hint(keys: Iterable[bytes | None]) -> str:
+    """Return advice to append to the error about tombstones, if one of their keys is binary."""
+    if not any(key and b"\0" in key for key in keys):
+        return ""
+    return (
+        "; a tombstone's key is binary, like Java's integers, so convert it to text with a custom transform"
+    )
 
 
 def reject_confused_strings(table: Table, entries: Iterable[Entry], records: Sequence[Record]) -> None:

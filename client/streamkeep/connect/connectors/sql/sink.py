@@ -104,7 +104,15 @@ class Sql(Settings, TransactionalSink):
         return topic is not None and bool(topic.mirror.branches)
 
     async def write_range(self, span: Range, records: Sequence[Record]) -> None:
-        await self._run(lambda writer: writer.write(span, records))
+        try:
+            await self._run(lambda writer: writer.write(span, records))
+        finally:  # A table is created even if its first write fails.
+            while self._writer.notices:
+                await self.context.notices.post(*self._writer.notices.popitem())
+
+    @property
+    def ignores_tombstones(self) -> bool:
+        return self.mode == "insert"
 
     async def _run(self, work: Callable[[Writer], T]) -> T:
         assert self._thread is not None

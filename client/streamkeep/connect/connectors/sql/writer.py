@@ -23,6 +23,7 @@ from streamkeep.connect.connectors.sql.fitting import (
     unfilled_columns,
     with_written_names,
 )
+from streamkeep.connect.connectors.sql.keys import wider_key
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -32,6 +33,7 @@ from streamkeep.connect.connectors.sql.rows import (
     Fields,
     Run,
     Table,
+    binary_key_hint,
     key_fields,
     parse,
     plan_runs,
@@ -39,8 +41,9 @@ from streamkeep.connect.connectors.sql.rows import (
 )
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
+from streamkeep.connect.errors import rewrite_advice
 from streamkeep.datatypes.batches import full_types
-from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.declarations import ANY, JSON, ColumnType, published_types
 from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
@@ -83,6 +86,11 @@ class Writer:
         self._rounded: set[tuple[str, str]] = set()
         """The tables and columns whose rounding has been reported."""
         self._unfilled: set[tuple[str, str, str]] = set()
+        self._context = context
+        self._begun: set[str] = set()
+        """The tables that have existed, or whose topics the connector had read before this run."""
+        self.notices: dict[str, str] = {}
+        """The notices that the caller has yet to post, by subject."""
 
     def close(self) -> None:
         self._engine.dispose()
@@ -135,7 +143,10 @@ class Writer:
                 self._offsets.table.create(connection)
             if may_repeat:
                 self._offsets.refuse_namesake(connection, partition)
-            return self._offsets.read(connection, partition)
+            offset = self._offsets.read(connection, partition)
+        if offset:
+            self._begun.add(self._settings.table_of(self._context.routed(partition.topic)))
+        return offset
 
     def open_reader(self, name: str) -> TableReader | None:
         """Open a reader of the table for `verify`, which the caller must close. Return None if `auto_create`
@@ -167,7 +178,8 @@ class Writer:
                     self._plan(connection, name, records)
                     for name in sorted(set(map(self._settings.table_of, topics)))
                 ]
-            with rejecting_bad_rows(), connection.begin():
+            hint = binary_key_hint(record.key for record in records if record.value is None)
+            with rejecting_bad_rows(hint), connection.begin():
                 self._offsets.advance(connection, span)
                 for table, runs in filter(None, plans):
                     self._dialect(connection).write(table, runs)
@@ -214,10 +226,14 @@ class Writer:
         if self._settings.schema_registry:
             entries = self._fitted(name, table, entries, records)
         if self._settings.auto_create and self._extend(connection, name, table, entries, records):
+            if table is None and name in self._begun:
+                self._notice_recreated(name)
             table = self._look_up_target(connection, name)
         if table is None:
             return None  # The table does not exist yet, and the records are all tombstones.
+        self._begun.add(name)
         table = self._keyed(table)
+        self._notice_wider_key(table, entries)
         dialect = self._dialect(connection)
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
@@ -227,6 +243,20 @@ class Writer:
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         return table, runs
+
+    def _notice_recreated(self, name: str) -> None:
+        self.notices[f"table:{name}"] = (
+            f"the table {name} was missing, and is created without the rows of the records that the sink had "
+            f"already read. To write them again, {rewrite_advice(self._context.name)}"
+        )
+
+    def _notice_wider_key(self, table: Table, entries: Sequence[Entry]) -> None:
+        if members := wider_key(table, entries, self._settings):
+            self.notices[f"key:{table.name}"] = (
+                f"records have the key {members}, but the table {table.name} has the key {list(table.key)}, "
+                "so they can replace or delete each other's rows. Give the table, and the setting `key` if "
+                f"it is set, the records' key. Then {rewrite_advice(self._context.name)}"
+            )
 
     def _fitted(
         self, name: str, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
@@ -275,6 +305,7 @@ class Writer:
             return {}
         own = [records[entry.position] for entry in entries]
         types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
+        _warn_of_guesses(table, entries, own)
         chosen = {name: _full_type(each, database) for name, each in types.items()}
         return {name: each for name, each in chosen.items() if each is not None}
 
@@ -362,6 +393,23 @@ def _full_type(column_type: ColumnType, database: str) -> sa.types.TypeEngine[An
     if column_type.kind == "decimal" and (column_type.size or (0,))[0] > sys.float_info.dig:
         return sa.Text()  # SQLite stores a NUMERIC as a double.
     return _SQLITE_TYPES.get(column_type.kind)
+
+
+def _warn_of_guesses(table: Table | None, entries: Sequence[Entry], records: Sequence[Record]) -> None:
+    """Warn of new columns that take their type from scalars, although their fields may hold any value."""
+    guessed = {
+        name
+        for entry, record in zip(entries, records, strict=True)
+        if entry.fields and (published := published_types(record.headers))
+        for name, column_type in published.members.items()
+        if column_type in (ANY, JSON) and not entry.fields.get(name, NULL).startswith((NULL, b"[", b"{"))
+    }
+    for name in sorted(each for each in guessed if not (table and table.column_of(each))):
+        log.warning(
+            "the field %r can hold values of several types, but its new column gets the type of the first "
+            "ones; change the column to JSON to keep every value as it is",
+            name,
+        )
 
 
 def _require(statements: Sequence[str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,6 +16,8 @@ from streamkeep.connect.connectors.tap.protocol import (
     require_streams,
 )
 from streamkeep.datatypes.values import encode, key_of
+
+log = logging.getLogger(__name__)
 
 
 class Singer(Protocol):
@@ -33,7 +36,14 @@ class Singer(Protocol):
         return catalog
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:  # noqa: ARG002
-        """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it."""
+        """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it.
+
+        The catalog's streams get a replication method if they have none.
+        """
+        for stream in catalog.get("streams", ()) if isinstance(catalog, dict) else ():
+            for entry in stream.get("metadata") or ():
+                if entry.get("breadcrumb") == []:
+                    _choose_method(stream, entry.setdefault("metadata", {}))
         # The extractor decides for itself whether to resume, and its SCHEMA messages name the key fields.
         self._keys: dict[str, tuple[str, ...]] = {}
         return state
@@ -71,3 +81,23 @@ def _mark(stream: dict[str, Any], *, selected: bool) -> None:
         entries.append({"breadcrumb": [], "metadata": {}})
     for entry in entries:
         entry["metadata"]["selected"] = selected and entry["metadata"].get("inclusion") != "unsupported"
+
+
+def _choose_method(stream: dict[str, Any], metadata: dict[str, Any]) -> None:
+    """Complete a stream's metadata for a tap that leaves the method or the cursor to its caller."""
+    method = metadata.get("replication-method") or stream.get("replication_method")
+    if metadata.get("forced-replication-method") or method not in (None, "", "INCREMENTAL"):
+        return
+    offered = metadata.get("valid-replication-keys") or []
+    offered = [offered] if isinstance(offered, str) else offered
+    cursor = metadata.get("replication-key") or stream.get("replication_key")
+    if cursor or len(offered) == 1:
+        metadata |= {"replication-method": "INCREMENTAL", "replication-key": cursor or offered[0]}
+    elif not method:
+        metadata["replication-method"] = "FULL_TABLE"
+        if offered and metadata.get("selected"):
+            log.warning(
+                "the stream %r offers the cursors %r, and is read in full until `catalog` chooses one",
+                min(_names(stream), default=""),
+                offered,
+            )

@@ -7,12 +7,16 @@ from __future__ import annotations
 import gzip
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from io import BufferedIOBase
 from pathlib import Path
 from stat import S_ISREG
 from typing import NamedTuple
+
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.policy import Policy
 
 _FORMATS = {".csv": "csv", ".tsv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
 _ROTATED = re.compile(r"(.+\.[a-z]+)[.-]\d[\d_-]*", re.IGNORECASE)
@@ -36,6 +40,8 @@ class File(NamedTuple):
     name: str
     format: str
     signature: Signature
+    origin: str = ""
+    """The name that the file is known to have had before it was renamed or rotated."""
 
     def is_gzip(self) -> bool:
         """Return whether the file starts with gzip's magic bytes. The extension is unreliable, because
@@ -63,36 +69,72 @@ def original_name(name: str) -> str:
     return found[1] if (found := _ROTATED.fullmatch(name)) else name
 
 
+def format_by_name(name: str) -> str:
+    return _FORMATS.get(Path(original_name(name)).suffix.lower(), "")
+
+
 def is_selected(name: str, pattern: str) -> bool:
     """Return whether the file matches `pattern`, or is a rotated or compressed version of one that does."""
     return fnmatchcase(name, pattern) or fnmatchcase(original_name(name), pattern)
 
 
-def list_files(root: Path, pattern: str, fixed_format: str | None) -> tuple[list[File], list[str]]:
-    """Return the files to read, in order, and the names of the files whose format is unknown."""
-    files, unknown = [], []
-    for path, name in _walk(root) if root.is_dir() else _with_rotated(root):
-        if not is_selected(name, pattern):
-            continue
-        printable = os.fsencode(name).decode(errors="backslashreplace")
-        if not (file_format := fixed_format or _FORMATS.get(Path(original_name(name)).suffix.lower())):
-            unknown.append(printable)
-        elif (signature := signature_of(path)) and signature.size:
-            files.append(File(path, printable, file_format, signature))
-    return sorted(files, key=_order), sorted(unknown)
+class Selection:
+    """The files that a source's settings select, and the others beside them, at the time of one scan."""
+
+    def __init__(self, root: Path, pattern: str, fixed_format: str | None, policy: Policy) -> None:
+        self._pattern, self._format, self._policy = pattern, fixed_format, policy
+        self._only = None if root.is_dir() else root.name
+        found = ((path, path.name) for path in root.parent.iterdir()) if self._only else _walk(root)
+        self._paths = {_printable(name): path for path, name in found}
+
+    def format_of(self, name: str) -> str:
+        """Return the format in which a file of this name is read, or "" if it is not read."""
+        if not self._selects(name):
+            return ""
+        return self._format or format_by_name(name)
+
+    def exists(self, name: str) -> bool:
+        return name in self._paths
+
+    def files(self) -> tuple[list[File], list[str]]:
+        """Return the files to read, and the names of the files whose format is unknown."""
+        formats = {name: self.format_of(name) for name in filter(self._selects, self._paths)}
+        files = (self._file(name, each) for name, each in formats.items() if each)
+        return in_order(filter(None, files)), sorted(name for name, each in formats.items() if not each)
+
+    def others(self) -> Iterator[File]:
+        """Yield the files that are not selected, but that the worker may read. They have no format."""
+        for name, path in self._paths.items():
+            if not (self.format_of(name) or _is_ignored(path.name) or path.is_symlink()):
+                with suppress(Refused):
+                    if self._only:
+                        self._policy.checked_file(str(path))
+                    yield from filter(None, [self._file(name, "")])
+
+    def _selects(self, name: str) -> bool:
+        is_named = self._only is None or _printable(self._only) in (name, original_name(name))
+        return is_named and is_selected(name, self._pattern)
+
+    def _file(self, name: str, file_format: str) -> File | None:
+        signature = signature_of(path := self._paths[name])
+        return File(path, name, file_format, signature) if signature and signature.size else None
+
+
+def in_order(files: Iterable[File]) -> list[File]:
+    return sorted(files, key=_order)
 
 
 def _order(file: File) -> tuple[object, ...]:
     """Return a sort key that orders files by name, with numbers in numerical order and rotated files before
     their successors."""
-    original = original_name(file.name)
+    original = original_name(file.origin or file.name)
     padded = re.sub(r"\d+", lambda digits: digits[0].zfill(20), original)
     return padded, file.name == original, file.signature.modified_ns, file.name
 
 
 def _walk(folder: Path, prefix: str = "") -> Iterator[tuple[Path, str]]:
     for entry in list(os.scandir(folder)):
-        if entry.name.startswith(_HIDDEN) or entry.name.endswith(_UNFINISHED):
+        if _is_ignored(entry.name):
             continue
         if entry.is_dir(follow_symlinks=False):
             yield from _walk(Path(entry), f"{prefix}{entry.name}/")
@@ -100,9 +142,9 @@ def _walk(folder: Path, prefix: str = "") -> Iterator[tuple[Path, str]]:
             yield Path(entry), prefix + entry.name
 
 
-def _with_rotated(file: Path) -> list[tuple[Path, str]]:
-    return [
-        (path, path.name)
-        for path in file.parent.iterdir()
-        if file.name in (path.name, original_name(path.name))
-    ]
+def _is_ignored(name: str) -> bool:
+    return name.startswith(_HIDDEN) or name.endswith(_UNFINISHED)
+
+
+def _printable(name: str) -> str:
+    return os.fsencode(name).decode(errors="backslashreplace")

@@ -28,6 +28,7 @@ FULL_CHECK_BYTES = 16 * MIB
 Beyond it, only the end of that data is checked. Checking all of it after every append would take quadratic
 time.
 """
+HEAD_BYTES = 4 * KIB
 _TAIL_BYTES = 64 * KIB
 _RELATIONS: tuple[Callable[[File | Progress], Hashable], ...] = (
     lambda each: (each.name, each.signature),  # untouched
@@ -62,6 +63,12 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     replaced: bool = False
     """Whether another file has taken over this file's name, as happens in log rotation."""
     table: Table | None = None
+    head: tuple[int, int] = (0, 0)
+    """The length and the CRC-32 of the file's first bytes, which rule out most other files cheaply."""
+    origin: str = ""
+    """The name that the file had before it was renamed or rotated."""
+    has_grown: bool = False
+    """Whether the file has grown between two scans, as a log does."""
 
     def after(self, data: bytes, lines: int) -> Progress:
         """Return a copy whose position and checksums are advanced past `data`, and whose line count is
@@ -78,7 +85,13 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
             tail_position=tail[0],
             tail_checksum=tail[1],
             lines=self.lines + lines,
+            head=self.head if self.position else (len(data[:HEAD_BYTES]), zlib.crc32(data[:HEAD_BYTES])),
         )
+
+    def has_head(self, head: bytes) -> bool:
+        """Return whether the file may be one that begins with `head`."""
+        size, checksum = self.head
+        return bool(head) and zlib.crc32(head[:size]) == checksum
 
     def is_prefix_of(self, file: File) -> bool:
         """Return whether `file` begins with the bytes that have been read so far."""
@@ -111,14 +124,15 @@ def match_files(files: list[File], entries: Mapping[str, Progress]) -> dict[File
             related[relation(entries[key])].append(key)
         for file in [file for file in files if file not in matched]:
             for key in related.get(relation(file), ()):
-                if key in unclaimed and _continues(file, entries[key]):
+                if key in unclaimed and continues(file, entries[key]):
                     matched[file] = key
                     unclaimed.remove(key)
                     break
     return matched
 
 
-def _continues(file: File, progress: Progress) -> bool:
+def continues(file: File, progress: Progress) -> bool:
+    """Return whether a file whose metadata links it to a position is the file that was read."""
     if progress.replaced and file.name == progress.name:
         return False
     if (file.name, file.signature) == (progress.name, progress.signature):

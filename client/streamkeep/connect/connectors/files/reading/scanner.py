@@ -4,15 +4,21 @@ the connector's stored offset have to change."""
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
-from streamkeep.connect.connectors.files.reading.listing import File, is_selected, original_name, signature_of
-from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress, match_files
+from streamkeep.connect.connectors.files.reading.listing import (
+    File,
+    Selection,
+    is_selected,
+    original_name,
+    signature_of,
+)
+from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress
+from streamkeep.connect.connectors.files.reading.rotation import Search, possible_copies
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.connect.connectors.files.reading.text_reader import TextReader
 from streamkeep_common.limits import MIB
@@ -50,16 +56,18 @@ class Scanner:
 
         They are retried when they change, or after a restart, because the settings may then differ.
         """
+        self.losses: dict[str, str] = {}
+        """A notice for each file that is gone with lines that may be unread. The caller empties it."""
 
-    def scan(self, files: list[File], now_s: float) -> Iterator[Step]:
+    def scan(self, files: list[File], selection: Selection, now_s: float) -> Iterator[Step]:
         """Yield the new rows of `files`. Data that may still be half-written is left for a later scan."""
+        files, keys = Search(files, self._entries, selection).run()
         since = self._unchanged_since
         self._unchanged_since = {
             file: since.get(file, min(now_s, file.signature.modified_ns / 1e9)) for file in files
         }
         self.unreadable &= set(files)
-        keys = match_files(files, self._entries)
-        self.waiting = _possible_copies(files) - keys.keys() - self.unreadable
+        self.waiting = possible_copies(files, set(files) - keys.keys() - self.unreadable)
         for file in files:
             settled = now_s - self._unchanged_since[file] >= self._settle_s
             if file not in self.unreadable and (settled or file not in self.waiting):
@@ -68,7 +76,7 @@ class Scanner:
         self._missing_since = {key: self._missing_since.get(key, now_s) for key in missing}
         yield from self._mark_replaced(missing)
 
-    def forget(self, missing_before_s: float, pattern: str) -> Iterator[Step]:
+    def forget(self, missing_before_s: float, pattern: str, selection: Selection) -> Iterator[Step]:
         """Yield the offset changes that delete the read positions of files that have been missing since
         `missing_before_s` or earlier. Files that do not match `pattern` keep their positions, because the
         scan did not look for them.
@@ -78,18 +86,29 @@ class Scanner:
             name = self._entries[key].name
             if (
                 since <= missing_before_s
-                and is_selected(name, pattern)
+                and is_selected(self._entries[key].origin or name, pattern)
                 and original_name(name) not in rewritten
             ):
                 del self._missing_since[key]
                 progress = self._entries.pop(key)
-                if not progress.done:
-                    log.warning(
-                        "%r was removed or replaced after only %d of its lines had been read",
-                        progress.name,
-                        progress.lines,
-                    )
+                self._report_loss(progress, is_replaced=selection.exists(progress.name))
                 yield Step(progress.name, [], {key: None})
+
+    def _report_loss(self, progress: Progress, *, is_replaced: bool) -> None:
+        name, lines = progress.name, progress.lines
+        advice = "If it was rotated, keep rotated files in its folder, uncompressed or in gzip"
+        if not progress.done:
+            self.losses[name] = (
+                f"{name!r} was removed or replaced after only {lines} of its lines had been read"
+            )
+        elif is_replaced and not progress.origin and name == original_name(name):
+            problem = (
+                f"{name!r} was replaced, and any lines that it had after line {lines} are unread. {advice}"
+            )
+            if progress.has_grown:
+                self.losses[name] = problem
+            else:
+                log.warning("%s", problem)
 
     def _mark_replaced(self, missing: set[str]) -> Iterator[Step]:
         taken = {progress.name for key, progress in self._entries.items() if key not in missing}
@@ -103,11 +122,15 @@ class Scanner:
         if known and known.done and (known.name, known.signature) == (file.name, file.signature):
             return
         self.waiting.add(file)
+        if _is_replaced(file):
+            return
         if known is None:
             self._last_key += 1
             keys[file], known = str(self._last_key), Progress(file.name, file.signature)
         try:
             start = replace(known, name=file.name, signature=file.signature, done=False, replaced=False)
+            has_grown = known.has_grown or (known.done and file.signature.size > known.signature.size)
+            start = replace(start, origin=file.origin, has_grown=has_grown)
             yield from self._read(file, keys[file], start, settled=settled)
         except UnreadableError as error:
             if settled and signature_of(file.path) == file.signature:
@@ -145,11 +168,10 @@ class Scanner:
             ) from None
 
 
-def _possible_copies(files: list[File]) -> set[File]:
-    """Return the files that may be temporary duplicates made by log rotation."""
-    # Rotation copies or compresses a file first, and only then truncates or removes the original.
-    originals = Counter(original_name(file.name) for file in files)
-    return {file for file in files if file.name not in originals and originals[original_name(file.name)] > 1}
+def _is_replaced(file: File) -> bool:
+    """Return whether the file's name has gone or passed to another file since it was listed."""
+    now = signature_of(file.path)
+    return now is None or now.inode != file.signature.inode
 
 
 def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) -> bool:

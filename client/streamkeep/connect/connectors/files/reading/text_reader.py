@@ -16,6 +16,10 @@ from streamkeep.datatypes.values import decode, quote_non_finite
 from streamkeep_common.limits import MIB
 
 CHUNK_BYTES = MIB
+_HOLE = (
+    "the line begins with NUL bytes, as when a file is truncated under a writer that does not append; "
+    "open it for appending, or rotate it without copytruncate"
+)
 
 
 class TextReader:
@@ -83,6 +87,8 @@ class TextReader:
         return [Row(self._progress.lines, line.rstrip(b"\r\n"), error)], 1
 
     def _cause(self, unread: list[bytes], *, final: bool) -> str:
+        if unread[0].startswith(bytes(4)):
+            return _HOLE
         if unread[0].endswith(self._encoding.line_ends):
             return (
                 "a quote opens here and is not closed at the end of a field; close it, or set quoting = false"
@@ -123,7 +129,7 @@ class JsonLinesParser:
                 return None
             decode(value := quote_non_finite(value))
         except ValueError as error:
-            return Row(number, line.rstrip(b"\r\n"), str(error))
+            return Row(number, line.rstrip(b"\r\n"), _HOLE if line.startswith(bytes(4)) else str(error))
         return Row(number, value)
 
 

@@ -6,9 +6,11 @@ import asyncio
 import os
 import re
 import secrets
+from itertools import islice
 from pathlib import Path
 
 from streamkeep.connect import Refused
+from streamkeep.connect.connectors.files.writing.destination import Listed
 from streamkeep_common.platforms import flush_directory, flush_file
 
 
@@ -22,6 +24,7 @@ class Folder:
                 "the path must be a local folder; for a bucket such as s3://bucket, use the 'objects' sink"
             )
         self.root = Path(path).expanduser().absolute()
+        self.location = str(self.root)
 
     async def check(self) -> None:
         """Raise Refused unless the folder is writable or can be created."""
@@ -39,6 +42,19 @@ class Folder:
             return await asyncio.to_thread(os.listdir, self.root / folder)
         except FileNotFoundError:
             return []
+
+    async def parquet_files(self, folder: str, limit: int) -> list[Listed]:
+        """Return up to `limit` of the Parquet files in a subfolder and below it."""
+        paths = islice(filter(Path.is_file, (self.root / folder).rglob("*.parquet")), limit)
+        return await asyncio.to_thread(lambda: list(map(self._listed, paths)))
+
+    async def read_end(self, file: Listed, size: int) -> bytes:
+        """Return the last `size` bytes of a file."""
+        return await asyncio.to_thread(_read, self.root / file.name, max(0, file.size - size), size)
+
+    def _listed(self, path: Path) -> Listed:
+        status = path.stat()
+        return Listed(status.st_mtime, str(path.relative_to(self.root)), status.st_size)
 
     def _create(self, path: Path, data: bytes) -> None:
         staging = self.root / ".staging"
@@ -65,3 +81,9 @@ def _write(path: Path, data: bytes) -> None:
         file.write(data)
         file.flush()
         flush_file(file.fileno())
+
+
+def _read(path: Path, start: int, size: int) -> bytes:
+    with open(path, "rb") as file:
+        file.seek(start)
+        return file.read(size)

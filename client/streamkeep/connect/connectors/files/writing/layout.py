@@ -22,6 +22,7 @@ from streamkeep.datatypes.columns import (
     kind_of,
 )
 from streamkeep.datatypes.declarations import TEXT, ColumnType, parse_type
+from streamkeep.datatypes.inference import DecimalChoice
 from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
 from streamkeep.datatypes.values import decode, decode_object
 
@@ -72,7 +73,7 @@ class Layout:
         self._metadata = _METADATA if metadata else {}
         self._tabular = tabular
 
-    def arrange(self, records: Sequence[Record]) -> Contents:
+    def arrange(self, records: Sequence[Record], choose_decimal: DecimalChoice | None = None) -> Contents:
         """Group the records by output folder, and infer the column types.
 
         Raises Rejected for the first invalid record, together with all others that are invalid for the same
@@ -93,11 +94,13 @@ class Layout:
             cause = next(iter(rejected))
             raise Rejected(cause, *rejected[cause])
         inferred = {name: common_type(each) for name, each in kinds.items() if name not in self._metadata}
-        full = self._full_types(records) if self._has_full_types else {}
+        full = self._full_types(records, choose_decimal) if self._has_full_types else {}
         return Contents(folders, {**inferred, **full, **self._declared, **self._metadata})
 
-    def _full_types(self, records: Sequence[Record]) -> dict[str, ColumnType]:
-        types = full_types(lambda: ((decode_object(it.value), it.headers) for it in records if it.value))
+    def _full_types(self, records: Sequence[Record], choose: DecimalChoice | None) -> dict[str, ColumnType]:
+        types = full_types(
+            lambda: ((decode_object(it.value), it.headers) for it in records if it.value), choose
+        )
         return {name: TEXT if each.contains(*_NOT_IN_PARQUET) else each for name, each in types.items()}
 
     def row(self, record: Record) -> dict[str, Any]:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import logging
 from abc import abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol
+from typing import Any, Literal
 
-from streamkeep.connect import Batching, PlannedSink, Range, Record, Refused
+from streamkeep.connect import Batching, PlannedSink, Range, Record, Refused, Unavailable
 from streamkeep.connect.connectors.files.extras import require_parquet
+from streamkeep.connect.connectors.files.writing.destination import Destination
 from streamkeep.connect.connectors.files.writing.folder import Folder
+from streamkeep.connect.connectors.files.writing.folder_decimals import FolderDecimals
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
 from streamkeep.connect.connectors.files.writing.paths import StoredFile, path_of, stored_files
 from streamkeep.connect.schemas import RegistrySettings, check_registry
@@ -20,20 +23,9 @@ from streamkeep.datatypes.times import check_formats
 from streamkeep.datatypes.values import as_text, encode, without_formula
 from streamkeep_common.limits import MIB
 
+log = logging.getLogger(__name__)
+
 Format = Literal["parquet", "jsonl", "csv"]
-
-
-class Destination(Protocol):
-    """The place where a sink writes its files: a local folder or a bucket."""
-
-    async def check(self) -> None:
-        """Raise if the destination cannot be used."""
-
-    async def create(self, name: str, data: bytes) -> None:
-        """Write a file atomically and durably, unless it exists."""
-
-    async def names_in(self, folder: str) -> list[str]:
-        """Return the names of the files in a folder, which need not exist."""
 
 
 @dataclass(kw_only=True)
@@ -97,13 +89,17 @@ class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
         if min(self.flush_records, self.flush_bytes, self.buffer_bytes) < 1:
             raise ValueError("flush_records, flush_bytes and buffer_bytes must be at least 1")
         check_formats(self.time_format)
+        self._has_full_types = (
+            self.types == "full" or bool(self.schema_registry)
+        ) and self.format == "parquet"
+        self._decimals: dict[str, FolderDecimals] = {}
         self._layout = Layout(
             self.partition_by,
             self.columns,
             metadata=self.metadata,
             tabular=self.format != "jsonl",
             time_formats=self.time_format,
-            has_full_types=(self.types == "full" or bool(self.schema_registry)) and self.format == "parquet",
+            has_full_types=self._has_full_types,
         )
         self._destination = self.destination()
         is_gzipped = self.compression == "gzip" and self.format != "parquet"
@@ -120,6 +116,8 @@ class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
             self.context.policy.checked_file(str(self._destination.root))
         if self.format == "parquet":
             require_parquet()
+        for topic in self.context.topics if self._has_full_types else ():
+            await self._decimals_of(topic)
 
     async def check(self) -> None:
         """Raise if a required library is missing or the destination cannot be used."""
@@ -131,16 +129,22 @@ class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
         """Return the buffering limits from the `flush_*` and `buffer_bytes` settings."""
         return Batching(self.flush_records, self.flush_bytes, self.flush_seconds, self.buffer_bytes)
 
-    async def encode(self, span: Range, records: Sequence[Record]) -> Contents:  # noqa: ARG002
+    async def encode(self, span: Range, records: Sequence[Record]) -> Contents:
         """Arrange the records into the contents of output files, by folder.
 
         Raises Rejected for records that cannot be written.
         """
-        return await asyncio.to_thread(self._layout.arrange, records)
+        choose = (await self._decimals_of(span.partition.topic)).choose if self._has_full_types else None
+        return await asyncio.to_thread(self._layout.arrange, records, choose)
 
     async def store(self, span: Range, encoded: Contents) -> None:
         """Write the records of the offset range `span`, as one file in each folder that `encoded` assigns
         records to. Files are rendered one at a time, so only one is in memory."""
+        if decimals := self._decimals.get(span.partition.topic):
+            from streamkeep.connect.connectors.files.writing.parquet_format import parsed_types
+
+            decimals.add(parsed_types(encoded.columns))
+            await self._report_decimals(span.partition.topic)
         for folder, records in encoded.folders.items():
             path = path_of(span, folder, self.context.id, self._extension, recoveries=self.context.recoveries)
             await self._destination.create(
@@ -168,6 +172,22 @@ class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
             if rest := _outside(own, span, records):
                 folders[folder] = rest
         return encoded._replace(folders=folders)
+
+    async def _decimals_of(self, topic: str) -> FolderDecimals:
+        from streamkeep.connect.connectors.files.writing.survey import survey
+
+        if topic not in self._decimals:
+            try:
+                self._decimals[topic] = await survey(self._destination, topic, self.columns)
+            except (Unavailable, OSError) as error:  # The sink may be allowed only to write.
+                log.warning("cannot compare decimal types with the earlier files of %s: %s", topic, error)
+                return FolderDecimals()
+            await self._report_decimals(topic)
+        return self._decimals[topic]
+
+    async def _report_decimals(self, topic: str) -> None:
+        if warning := self._decimals[topic].warning(f"{self._destination.location}/{topic}"):
+            await self.context.notices.post(f"decimals:{topic}", warning)
 
     def _render(self, records: list[Record], columns: Mapping[str, ColumnType | str]) -> bytes:
         rows = map(self._layout.row, records)

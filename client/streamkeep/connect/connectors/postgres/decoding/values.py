@@ -11,7 +11,14 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Raw
 
-from streamkeep.datatypes.declarations import ANY, TEXT, ColumnType, decimal_type, list_type
+from streamkeep.datatypes.declarations import (
+    ANY,
+    MAX_DECIMAL_DIGITS,
+    TEXT,
+    ColumnType,
+    decimal_type,
+    list_type,
+)
 
 Converter: TypeAlias = Callable[[bytes], object]
 
@@ -63,12 +70,15 @@ class Types:
 
     def __init__(self, derived: Mapping[int, DerivedType], money_scale: int) -> None:
         self._derived = derived
+        self._money_type = decimal_type(MAX_DECIMAL_DIGITS, money_scale)
         self._simple: dict[int, Converter] = {**_BUILT_IN, _MONEY: partial(_money, money_scale)}
 
     def reading(self, oid: int) -> Reading:
         return Reading(self.converter(oid), self._column_type(oid))
 
     def _column_type(self, oid: int) -> ColumnType:
+        if oid == _MONEY:
+            return self._money_type
         if oid not in self._derived:
             return ColumnType(_COLUMN_KINDS[oid]) if oid in _COLUMN_KINDS else TEXT
         base, delimiter = self._derived[oid]
@@ -145,7 +155,7 @@ _COLUMN_KINDS = {
     **dict.fromkeys((114, 3802), "json"),
     700: "float",
     701: "double",
-    **dict.fromkeys((_MONEY, _NUMERIC), "decimal"),
+    _NUMERIC: "decimal",
     1082: "date",
     1083: "time",
     1114: "local_timestamp",

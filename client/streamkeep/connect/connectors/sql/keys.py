@@ -1,0 +1,31 @@
+"""Notices record keys that no longer identify a row as the table's key does. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from streamkeep.connect.connectors.sql.rows import Entry, Table, split_fields
+from streamkeep.connect.connectors.sql.settings import Settings
+
+
+def wider_key(table: Table, entries: Sequence[Entry], settings: Settings) -> list[str]:
+    """Return the members of a record key that has the table's key columns and more, if there is one."""
+    if not table.key or _takes_whole_key(table, settings):
+        return []
+    columns = set(map(str.lower, table.key))
+    # Keys with as many members are alike, so only one of them is decoded.
+    samples = {key.count(b":"): key for _, key, _ in entries if key and key.startswith(b"{")}
+    for key in samples.values():
+        with suppress(ValueError, RecursionError, msgspec.DecodeError):
+            if columns < set(map(str.lower, members := split_fields(key))):
+                return sorted(members)
+    return []
+
+
+def _takes_whole_key(table: Table, settings: Settings) -> bool:
+    if len(table.key) > 1 or settings.key_format == "object":
+        return False
+    return settings.key_format == "value" or table.columns[table.key[0]].kind == "json"

@@ -1,0 +1,130 @@
+"""Reports a transform's field that the input lacks, and a hidden column that seems to be renamed."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from streamkeep.connect.context import Context
+from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.records import Columns, DecodedRecord, Record
+from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.settings.transforms import Transform
+from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
+from streamkeep.datatypes.values import decode_object
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
+
+_SUBJECT = "transforms"
+_SAMPLED_RECORDS = 1_000
+_MAX_REMEMBERED = 1_000
+_MAX_COLUMNS = 2_000
+
+
+def columns_store(context: Context) -> OffsetStore:
+    """Return where a connector remembers its input's columns. A source would take them for its offsets."""
+    return OffsetStore(context.client, f"{context.id}.columns")
+
+
+class HasColumns(ABC):
+    """A source that knows all the fields of some of its records."""
+
+    @abstractmethod
+    def columns_of(self, records: Sequence[Record]) -> Iterable[Columns]: ...
+
+
+class FieldWatch:
+    """Sees a task's records before its transforms do. `topics` lists all topics of the connector's input."""
+
+    def __init__(
+        self,
+        transforms: Sequence[Transform],
+        context: Context,
+        topics: Callable[[], Awaitable[Collection[str]]],
+    ) -> None:
+        self._rules = FieldRules(transforms)
+        self._context = context
+        self._topics = topics
+        self._checked: set[Columns] = set()
+        self._has_sampled = False
+
+    async def check(self, records: Sequence[Record], layouts: Iterable[Columns]) -> None:
+        """Post notices, or raise Refused. `layouts` are those of the records whose columns are known."""
+        if not (records and self._rules.named):
+            return
+        if new := [
+            it for it in dict.fromkeys(layouts) if it not in self._checked and len(it.types) <= _MAX_COLUMNS
+        ]:
+            await self._compare(new)
+            self._checked = {*new, *(self._checked if len(self._checked) < _MAX_REMEMBERED else ())}
+        if not (self._checked or self._has_sampled):
+            self._has_sampled = True
+            self._warn_of_lookalikes(records[:_SAMPLED_RECORDS])
+
+    async def _compare(self, layouts: list[Columns]) -> None:
+        store = columns_store(self._context)
+        before = await store.read(isolation="read_uncommitted")
+        stored = dict(before)
+        for each in layouts:
+            key, types = (each.topic, each.table), dict(each.types)
+            known = stored.get(key, {"types": {}, "matched": []})
+            for old, new in self._rules.escapes(known["types"], types):
+                if old not in each.aliases:
+                    await self._report_escape(each, old, new)
+            matched = self._rules.named & {*known["matched"], *types, *each.aliases}
+            stored[key] = {"types": types, "matched": sorted(matched)}
+        if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
+            await store.write(changed)
+        await self._report_unmatched(stored)
+
+    async def _report_escape(self, columns: Columns, old: str, new: str) -> None:
+        problem = (
+            f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its place. "
+            f"If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its `unrelated`"
+        )
+        if columns.table:
+            raise Refused(problem)
+        # Files and schemas can be of several kinds, so the field may merely be absent.
+        await self._context.notices.post(f"column:{new}", problem)
+
+    async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
+        found = {name for each in stored.values() for name in (*each["types"], *each["matched"])}
+        if not (problems := self._rules.unmatched(found)):
+            await self._context.notices.withdraw(_SUBJECT)
+        elif {key[0] for key in stored}.issuperset(await self._topics()):
+            await self._context.notices.post(_SUBJECT, "; ".join(problems))
+
+    def _warn_of_lookalikes(self, records: Sequence[Record]) -> None:
+        """Without a schema, any field may come later, so only a similar name is a reason to warn."""
+        found: set[str] = set()
+        for record in records:
+            if record.value and len(found) < _MAX_COLUMNS and not _table_of(dict(record.headers)):
+                with suppress(ValueError, TypeError):  # The transform rejects it.
+                    found.update(decode_object(record.value))
+        for problem in self._rules.unmatched(found, only_misspelled=True):
+            _logger.warning("%s: so far, %s", self._context.name, problem)
+
+
+def _table_of(headers: dict[str, bytes]) -> bytes:
+    """Return the connector and table of a record from the `postgres` source, or nothing for another."""
+    return (headers.get("source") or b"") if "lsn" in headers else b""
+
+
+def published_columns(records: Sequence[Record], *, have_schemas: bool) -> Iterator[Columns]:
+    """Yield the columns of records from the `postgres` source or with a schema, which publish all."""
+    previous = None
+    for record in records:
+        headers = dict(record.headers)
+        table = _table_of(headers)
+        if record.value is None or (kind := (table, headers.get(TYPES_HEADER))) == previous:
+            continue
+        previous = kind
+        if (table or have_schemas) and (published := published_types(record.headers)):
+            aliases = record.value_changes.aliases.values() if isinstance(record, DecodedRecord) else ()
+            types = tuple((name, each.kind) for name, each in published.members.items())
+            name = table[:300].decode(errors="replace")
+            yield Columns(record.topic, types, name, frozenset(it for each in aliases for it in each))

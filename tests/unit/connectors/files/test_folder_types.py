@@ -1,0 +1,161 @@
+"""A folder of Parquet files reads as one table, in which no decimal is rounded."""
+
+import asyncio
+import json
+from decimal import Decimal
+from itertools import count, permutations
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from streamkeep.connect import Context, Partition, Range, Record
+from streamkeep.connect.connectors.files.writing import survey
+from streamkeep.connect.connectors.objects.sink import ObjectsSink
+from tests.support.documents import blocks
+
+GUIDE = "docs/guides/connect-objects.md"
+
+
+class Lake:
+    """Every flush is made by a sink that has just started."""
+
+    def __init__(self, url, **settings):
+        self.settings = {"url": str(url), "types": "full"} | settings
+        self.files = f"{url}/orders/**/*.parquet"
+        self._offsets = count()
+
+    def flush(self, row=None, types="price=decimal", *, key=b"k", partition=0, time_ms=0):
+        offset = next(self._offsets)
+        value = row and json.dumps(row).encode()
+        record = Record(
+            "orders", value, key, time_ms, [("streamkeep.types", types.encode())], partition, offset
+        )
+        span, sink = Range(Partition("orders", partition, "1"), offset, offset + 1), self.start()
+        asyncio.run(sink.store(span, asyncio.run(sink.encode(span, [record]))))
+
+    def start(self):
+        sink = ObjectsSink(**self.settings)
+        sink.context = Context(name="c", id="0" * 16, client=None, topics=("orders",))
+        asyncio.run(sink.open())
+        return sink
+
+    def read(self, column="price"):
+        query = f"select {column} from read_parquet('{self.files}', union_by_name = true) order by _offset"
+        return [each for (each,) in duckdb.sql(query).fetchall()]
+
+
+@pytest.fixture
+def lake(tmp_path):
+    return Lake(tmp_path)
+
+
+def write_as_0_3(folder, *prices, nested=False):
+    (folder := folder / "orders/day=1").mkdir(parents=True)
+    for number, price in enumerate(map(Decimal, prices)):
+        kind = pa.decimal128(38, -price.as_tuple().exponent)
+        column = pa.array([[price]], pa.list_(kind)) if nested else pa.array([price], kind)
+        pq.write_table(pa.table({"price": column, "_offset": [number - 9]}), folder / f"{number}.parquet")
+
+
+def advised(caplog):
+    query = duckdb.sql(caplog.messages[-1].partition("as text: ")[2])
+    return [each for (each,) in query.order("_offset").select("price").fetchall()]
+
+
+@pytest.mark.parametrize(
+    ("declared", "wrap", "part"),
+    [
+        ("decimal", lambda it: it, "price"),
+        ("list<decimal>", lambda it: [it], "price[1]"),
+        ("struct<net: decimal>", lambda it: {"net": it}, "price.net"),
+        ("map<text, decimal>", lambda it: {"a": it}, "price['a']"),
+    ],
+)
+def test_a_decimal_without_a_scale_has_one_type(lake, tmp_path, caplog, *, declared, wrap, part):
+    prices = [None, "19.99", "20", "0.75000000000000000000", "-" + "9" * 20]
+    for price in prices:
+        lake.flush({"price": wrap(price)}, f"price={declared}")
+    assert lake.read(part) == [each and Decimal(each) for each in prices]
+    assert len({pq.read_schema(each).field("price").type for each in tmp_path.rglob("*.parquet")}) == 1
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("prices", list(permutations(["19.99", "0." + "3" * 20, "1" * 30, "Infinity"], 2)))
+def test_a_value_that_the_type_cannot_hold_is_not_rounded(lake, caplog, prices):
+    for price in prices:
+        lake.flush({"price": price})
+    assert list(map(Decimal, lake.read())) == list(map(Decimal, prices))
+    assert ("'price'" in caplog.text) == (prices[0] == "19.99")
+
+
+@pytest.mark.parametrize("precision", [12, 38])
+def test_a_declared_scale_that_grows_rounds_nothing(lake, precision):
+    lake.flush({"price": "1.25"}, f"price=decimal({precision},2)")
+    assert lake.read("typeof(price)") == [f"DECIMAL({precision},2)"]
+    lake.flush({"price": "1.2345"}, f"price=decimal({precision},4)")
+    assert list(map(Decimal, lake.read())) == [Decimal("1.25"), Decimal("1.2345")]
+
+
+@pytest.mark.parametrize("nested", [False, True])
+def test_an_older_folder_with_several_scales_gets_a_query_that_reads_it(lake, tmp_path, caplog, nested):
+    write_as_0_3(tmp_path, "19.99", "20", nested=nested)
+    lake.start()
+    assert advised(caplog) == (["[19.99]", "[20]"] if nested else ["19.99", "20"])
+
+
+@pytest.mark.parametrize("price", ["5", None, "0.125"])
+def test_an_older_folder_gets_no_file_that_rounds_and_a_warning(lake, tmp_path, caplog, price):
+    write_as_0_3(tmp_path, "19.99")
+    lake.flush({"price": price})
+    for prices in (lake.read(), advised(caplog)):
+        assert [it and Decimal(it) for it in prices] == [Decimal("19.99"), price and Decimal(price)]
+
+
+def test_an_older_folder_with_a_declared_scale_gets_no_warning(lake, tmp_path, caplog):
+    write_as_0_3(tmp_path, "19.99")
+    lake.flush({"price": "5.00"}, "price=decimal(38,2)")
+    assert (lake.read(), caplog.messages) == ([Decimal("19.99"), 5], [])
+
+
+def test_older_files_that_were_not_looked_at_are_not_taken_to_be_fine(lake, tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(survey, "_FILES_AT_EACH_END", 1)
+    write_as_0_3(tmp_path, "19.99", "20", "0.49")
+    lake.start()
+    assert advised(caplog) == ["19.99", "20", "0.49"]
+
+
+def test_a_damaged_file_does_not_stop_the_sink(lake, tmp_path, caplog):
+    (tmp_path / "orders").mkdir()
+    (tmp_path / "orders/a.parquet").write_bytes(b"\xff" * 9)
+    lake.flush({"price": "1"})
+    assert "cannot read the column types" in caplog.text
+
+
+@pytest.mark.parametrize("library", ["pandas", "polars"])
+def test_the_guides_recipes_read_a_folder_whose_columns_drift(tmp_path, monkeypatch, library):
+    lake = Lake(tmp_path / "lake", partition_by=("country",))
+    lake.flush({"country": "DE", "price": "20", "note": None, "weight": 1})
+    lake.flush({"country": "FR", "price": "19.99", "note": "x", "weight": 2.5, "added": True})
+    lake.flush(None)
+    (recipe,) = [each.text for each in blocks(GUIDE) if f"import {library}" in each.text]
+    monkeypatch.chdir(tmp_path)
+    exec(recipe, names := {})
+    rows = pa.table(names["orders"]).select(["country", "price", "note", "weight", "added"]).to_pylist()
+    assert [list(each.values()) for each in rows] == [
+        ["DE", 20, None, 1, None],
+        ["FR", Decimal("19.99"), "x", 2.5, True],
+        [None] * 5,
+    ]
+
+
+def test_the_query_for_current_rows_survives_added_partitions(lake, tmp_path):
+    lake.flush(None, key=b"deleted", partition=1, time_ms=2)
+    lake.flush({"n": 2}, key=b"moved", partition=1, time_ms=2)
+    for key in (b"deleted", b"moved", b"stayed"):
+        lake.flush({"n": 1}, key=key, time_ms=1)
+    lake.flush({"n": 3}, key=b"stayed", time_ms=0)
+    (query,) = [each.text for each in blocks(GUIDE) if each.kind == "sql"]
+    rows = duckdb.sql(query.replace("s3://lake/raw", str(tmp_path))).select("_key, n").fetchall()
+    assert sorted(rows) == [("moved", 2), ("stayed", 3)]

@@ -1,0 +1,148 @@
+"""A rotated file is found under any name, and no other file is taken for it. Every read is a restart."""
+
+import gzip
+import os
+from itertools import count
+
+import pytest
+
+from streamkeep.connect.policy import Policy
+
+_seconds = count(1_000, 10)
+
+
+def log(inbox, text, name="app.jsonl"):
+    inbox.append(name, text)
+    os.utime(inbox.folder / name, (now := next(_seconds), now))
+
+
+def rename(inbox, name):
+    inbox.rename("app.jsonl", name)
+
+
+def copy_and_truncate(inbox, name):
+    log(inbox, (inbox.folder / "app.jsonl").read_bytes(), name)
+    inbox.write("app.jsonl", "")
+
+
+def compress(inbox, name):
+    log(inbox, gzip.compress((inbox.folder / "app.jsonl").read_bytes()), f"{name}.gz")
+    (inbox.folder / "app.jsonl").unlink()
+
+
+@pytest.fixture(params=["folder", "file", "pattern"])
+async def logs(inbox, request):
+    selections = {"file": {"path": str(inbox.folder / "app.jsonl")}, "pattern": {"pattern": "app.jsonl"}}
+    inbox.settings |= selections.get(request.param, {})
+    log(inbox, "1\n")
+    await inbox.read()
+    log(inbox, "2\n")
+    assert await inbox.read() == [2]
+    return inbox
+
+
+@pytest.mark.parametrize("rotate", [rename, copy_and_truncate, compress])
+@pytest.mark.parametrize(
+    "name", ["app.2024-03-25_00.jsonl", "app_1.jsonl", "yesterday.jsonl", "app.jsonl.old"]
+)
+async def test_each_line_arrives_once_and_in_order(logs, caplog, rotate, name):
+    log(logs, "3\n")
+    rotate(logs, name)
+    log(logs, "4\n")
+    assert [await logs.read(once=True), await logs.read(once=True)] == [[3, 4], []]
+    assert "replaced" not in caplog.text
+
+
+@pytest.mark.parametrize("rotate", [rename, copy_and_truncate, compress])
+async def test_files_that_came_and_were_rotated_between_two_scans_are_read(logs, rotate):
+    for number in (3, 4, 5):
+        log(logs, f"{number}\n")
+        rotate(logs, f"app.{9 - number}.jsonl")
+    log(logs, "6\n")
+    assert [await logs.read(once=True), await logs.read(once=True)] == [[3, 4, 5, 6], []]
+
+
+async def test_a_renamed_file_is_followed_while_its_writer_has_it_open(logs):
+    rename(logs, "before.txt")
+    logs.write("app.jsonl", "")
+    assert await logs.read() == []
+    log(logs, "3\n", "before.txt")
+    assert await logs.read() == [3]
+
+
+async def test_a_copy_waits_for_its_original_to_be_truncated(logs):
+    logs.write("app.1.jsonl", "1\n2\n")
+    assert await logs.read(settle_seconds=3600) == []
+    logs.write("app.jsonl", "3\n")
+    assert await logs.read() == [3]
+
+
+async def test_an_editors_backup_is_not_a_rotation(logs):
+    rename(logs, "app.bak")
+    log(logs, "1\n2\n3\n")
+    assert [await logs.read(), await logs.read()] == [[3], []]
+
+
+async def test_a_log_that_cannot_be_found_gets_a_notice(logs):
+    (logs.folder / "app.jsonl").unlink()
+    log(logs, "4\n")
+    assert await logs.read(source := logs.source(once=True)) == [4]
+    assert await source.context.notices.subjects() == ["file:app.jsonl"]
+
+
+async def test_a_successor_with_the_same_header_does_not_hide_the_rotated_file(inbox):
+    log(inbox, "a,b\nx,1\n", "app.csv")
+    await inbox.read(pattern="app.csv")
+    log(inbox, "x,2\n", "app.csv")
+    inbox.rename("app.csv", "app.1.csv")
+    log(inbox, "a,b\nx,1\nx,3\n", "app.csv")
+    assert [row["b"] for row in await inbox.read(pattern="app.csv")] == [2, 1, 3]
+
+
+async def test_other_logs_and_older_rotations_stay_unread(inbox):
+    log(inbox, "0\n", "app.2.jsonl")
+    log(inbox, "1\n")
+    await inbox.read(pattern="app.jsonl")
+    rename(inbox, "app.1.jsonl")
+    for name in ("app2.1.jsonl", "app.errors.1.jsonl", "other.jsonl"):
+        log(inbox, "1\n9\n", name)
+    assert await inbox.read(pattern="app.jsonl") == []
+
+
+async def test_the_search_stays_within_what_the_worker_allows(inbox):
+    log(inbox, "1\n")
+    await inbox.read()
+    log(inbox, "2\n")
+    rename(inbox, "app.1.jsonl")
+    log(inbox, "3\n")
+    source = inbox.source(path=str(inbox.folder / "app.jsonl"))
+    source.context.policy = Policy(folders=(source.path,))
+    assert await inbox.read(source) == [3]
+
+
+@pytest.mark.parametrize(("suffix", "pack"), [("", bytes), (".gz", gzip.compress)])
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_copy_or_a_delivery_under_another_name_is_read(inbox, suffix, pack, is_removed):
+    log(inbox, pack(b"1\n"), f"app.jsonl{suffix}")
+    await inbox.read()
+    log(inbox, pack(b"1\n"), f"app-2.jsonl{suffix}")
+    if is_removed:
+        (inbox.folder / f"app.jsonl{suffix}").unlink()
+    assert await inbox.read() == [1]
+
+
+async def test_a_file_that_is_set_aside_is_forgotten(inbox):
+    log(inbox, "1\n")
+    log(inbox, "2\n", "other.jsonl")
+    await inbox.read()
+    rename(inbox, "app.jsonl.done")
+    await inbox.read(once=True)
+    assert [each["name"] for each in inbox.offset.values()] == ["other.jsonl"]
+
+
+async def test_a_link_to_a_listed_file_and_a_hole_are_explained(inbox, caplog):
+    log(inbox, bytes(20) + b"1\n")
+    (inbox.folder / "current.jsonl").symlink_to("app.jsonl")
+    await inbox.read()
+    assert "copytruncate" in inbox.errors[0]
+    assert "'current.jsonl' is a link" in caplog.text
