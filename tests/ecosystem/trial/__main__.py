@@ -25,6 +25,7 @@ from tests.ecosystem.trial import (
     clients,
     flink,
     franz_go,
+    iceberg,
     kafka_streams,
     mirrormaker,
     older_clients,
@@ -48,6 +49,7 @@ PROGRAMS = {
         apicurio.APICURIO,
         kafka_streams.KAFKA_STREAMS,
         flink.FLINK,
+        iceberg.ICEBERG,
     )
 }
 

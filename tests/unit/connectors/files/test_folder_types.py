@@ -26,13 +26,13 @@ class Lake:
         self.files = f"{url}/orders/**/*.parquet"
         self._offsets = count()
 
-    def flush(self, row=None, types="price=decimal", *, key=b"k", partition=0, time_ms=0):
+    def flush(self, row=None, types="price=decimal", *, key=b"k", partition=0, time_ms=0, topic_id="1"):
         offset = next(self._offsets)
         value = row and json.dumps(row).encode()
         record = Record(
             "orders", value, key, time_ms, [("streamkeep.types", types.encode())], partition, offset
         )
-        span, sink = Range(Partition("orders", partition, "1"), offset, offset + 1), self.start()
+        span, sink = Range(Partition("orders", partition, topic_id), offset, offset + 1), self.start()
         asyncio.run(sink.store(span, asyncio.run(sink.encode(span, [record]))))
 
     def start(self):
@@ -150,12 +150,13 @@ def test_the_guides_recipes_read_a_folder_whose_columns_drift(tmp_path, monkeypa
     ]
 
 
-def test_the_query_for_current_rows_survives_added_partitions(lake, tmp_path):
+def test_the_query_for_current_rows_survives_added_partitions_and_a_recreated_topic(lake, tmp_path):
+    lake.flush({"n": 4}, key=b"copied", time_ms=2, topic_id="2")
     lake.flush(None, key=b"deleted", partition=1, time_ms=2)
     lake.flush({"n": 2}, key=b"moved", partition=1, time_ms=2)
-    for key in (b"deleted", b"moved", b"stayed"):
+    for key in (b"copied", b"deleted", b"moved", b"stayed"):
         lake.flush({"n": 1}, key=key, time_ms=1)
     lake.flush({"n": 3}, key=b"stayed", time_ms=0)
     (query,) = [each.text for each in blocks(GUIDE) if each.kind == "sql"]
     rows = duckdb.sql(query.replace("s3://lake/raw", str(tmp_path))).select("_key, n").fetchall()
-    assert sorted(rows) == [("moved", 2), ("stayed", 3)]
+    assert sorted(rows) == [("copied", 4), ("moved", 2), ("stayed", 3)]

@@ -49,6 +49,11 @@ class File(NamedTuple):
         with open(self.path, "rb") as stream:
             return stream.read(2) == b"\x1f\x8b"
 
+    def has_rotated(self) -> bool:
+        """Return whether the file has been renamed, removed or truncated since it was listed."""
+        now = signature_of(self.path)
+        return now is None or now.inode != self.signature.inode or now.size < self.signature.size
+
     def open(self) -> BufferedIOBase:
         """Open the file for reading, and decompress it if it is gzipped."""
         return gzip.open(self.path) if self.is_gzip() else open(self.path, "rb")

@@ -132,18 +132,18 @@ def possible_copies(files: list[File], new: set[File]) -> set[File]:
         by_name[original_name(file.name)].append(file)
         by_stem[_stem(file.origin or file.name)].append(file)
 
-    def is_copy(file: File) -> bool:
-        if file.name not in by_name and len(by_name[original_name(file.name)]) > 1:
-            return True
-        head = _head_of(file) if (stems := by_stem.keys() & _all_series(file.name)) else b""
-        return any(
-            other.signature.inode == file.signature.inode or _head_of(other).startswith(head)
-            for stem in stems
-            for other in by_stem[stem]
-            if other != file
-        )
+    head_of = cache(_head_of)
 
-    return set(filter(is_copy, new))
+    def may_be_copy(file: File, other: File) -> bool:
+        shorter, longer = sorted([head_of(file), head_of(other)], key=len)
+        return longer.startswith(shorter) or other.has_rotated()
+
+    def relatives(file: File) -> Iterator[File]:
+        yield from () if file.name in by_name else by_name[original_name(file.name)]
+        for stem in _all_series(file.name):
+            yield from by_stem.get(stem, ())
+
+    return {file for file in new if any(may_be_copy(file, it) for it in relatives(file) if it != file)}
 
 
 def _origin(file: File, entry: Progress) -> str:

@@ -122,7 +122,7 @@ class Scanner:
         if known and known.done and (known.name, known.signature) == (file.name, file.signature):
             return
         self.waiting.add(file)
-        if _is_replaced(file):
+        if file.has_rotated():
             return
         if known is None:
             self._last_key += 1
@@ -166,12 +166,6 @@ class Scanner:
             raise UnreadableError(
                 f"line {start.lines + 1}: the gzip data is cut off or damaged: {error}"
             ) from None
-
-
-def _is_replaced(file: File) -> bool:
-    """Return whether the file's name has gone or passed to another file since it was listed."""
-    now = signature_of(file.path)
-    return now is None or now.inode != file.signature.inode
 
 
 def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) -> bool:
