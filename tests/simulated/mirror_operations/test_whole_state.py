@@ -7,13 +7,14 @@ import pytest
 
 from streamkeep import Acl, Consumer, QueueConsumer
 from streamkeep.admin.mirror_topics import alter_mirrors
+from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, TOPIC_MIRROR
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said
 
 FOLLOWS_S = 3
 RULE = Acl("User:contractor", "read", "topic", "t")
@@ -124,6 +125,21 @@ def test_a_queue_keeps_its_finished_jobs_its_pause_and_its_handled_dead_letters(
         assert await work(west) == [b"waiting"]
 
     story()
+
+
+@in_two_regions
+async def test_handled_letters_that_a_link_leaves_out_only_warn_and_follow_once_it_selects_them(regions):
+    east = regions.east
+    await east.admin.create_topic("jobs", partitions=1)
+    await east.write("jobs", [b"bad"])
+    await work(east)
+    assert await east.admin.discard_dead_letters("q") == 1
+    for pattern, warnings in (("jobs", ["dead-letters-apart q.dead q"]), ("*", [])):
+        link = await regions.run_link(config := regions.config(pattern))
+        assert said(await regions.operate(drill, config, dry_run=True)) == warnings
+        await regions.stop_link(link)
+    await regions.operate(fail_over, config)
+    assert await regions.west.admin.redrive_queue("q") == 0
 
 
 @in_two_regions

@@ -221,6 +221,7 @@ def _ahead(group: str, topic: str, number: int, skipped: range) -> Finding:
 
 def _of_queues(due: RestorePoint, latest: RestorePoint, groups: Groups) -> Iterator[Finding]:
     newest = {each.group: each.queue_state for each in latest.groups if each.HasField("queue")}
+    compared = {each.topic for each in latest.topics}
     for each in (each for each in due.groups if each.HasField("queue") and each.group in newest):
         copy, state = groups.queues.get(each.group), each.queue_state
         if each.group in groups.active:
@@ -228,7 +229,7 @@ def _of_queues(due: RestorePoint, latest: RestorePoint, groups: Groups) -> Itera
         elif each.HasField("queue_state") and (
             copy is None
             or copy.is_paused not in (state.is_paused, newest[each.group].is_paused)
-            or copy.redrive_offset < state.redrive_offset
+            or (each.queue.dead_letters in compared and copy.redrive_offset < state.redrive_offset)
         ):
             yield codes.QUEUE_DIFFERS(group=each.group)
 
