@@ -294,7 +294,7 @@ _CONNECT_SHAPES: dict[str, Shape] = {
     "connect offsets": [{"part": "text", "offset": "any"}],
     **{
         f"connect {verb}": _CONNECTOR_CHANGE
-        for verb in ("apply", "pause", "resume", "stop", "restart", "dismiss", "delete")
+        for verb in ("apply", "pause", "resume", "stop", "restart", "dismiss", "recopy", "delete")
     },
 }
 _QUEUE: Mapping[str, Shape] = {

@@ -183,6 +183,7 @@ ASKING = {
     "connect offsets": "c",
     "connect pause": "c",
     "connect restart": "c",
+    "connect recopy": "c t",
     "connect dismiss": "c --all",
     "connect resume": "c",
     "connect run": "tests/integration/connect/idle.toml",

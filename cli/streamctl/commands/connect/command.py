@@ -323,6 +323,32 @@ def restart(invocation: Invocation, /, *, target: str) -> None:
 
 @connect.command()
 @name_argument
+@click.argument("table")
+@click.option(
+    "--delete-uncertain",
+    is_flag=True,
+    help="Also delete the kept rows that may or may not have been in a removed partition. Asks first.",
+)
+@yes_option
+@cluster_options
+@pass_invocation
+@_connectors()
+def recopy(invocation: Invocation, /, *, target: str, table: str, delete_uncertain: bool, yes: bool) -> None:
+    """Copy one table of a postgres source to its topic again.
+
+    \b
+    streamctl connect recopy shop public.orders
+
+    The command stores the request and returns. A running connector starts the copy now, and any other when it
+    next runs. Changes to its other tables wait until the copy ends, and none is lost.
+    """
+    from streamctl.commands.connect import control
+
+    control.recopy(invocation, control.name_of(target), table, deletes_uncertain=delete_uncertain, yes=yes)
+
+
+@connect.command()
+@name_argument
 @click.argument("subjects", metavar="[NOTICE]...", nargs=-1)
 @click.option("--all", "is_all", is_flag=True, help="Dismiss all of the connector's notices.")
 @cluster_options

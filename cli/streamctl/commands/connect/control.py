@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from streamctl.cluster import Cluster
 from streamctl.commands.connect.definitions import is_file, load
+from streamctl.commands.connect.recopying import topic_of_table
 from streamctl.connection import ask
 from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
@@ -19,7 +20,7 @@ from streamctl.reports.connectors import find_connector
 from streamctl.ui.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.operations import change, dismiss, live_workers, register, task_views
-from streamkeep.connect.control.state import Entry, Wanted
+from streamkeep.connect.control.state import CopyRequest, Entry, Wanted, subject_key
 from streamkeep.connect.control.topics import WORKERS_GROUP, members_of
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.workers.standalone import clean_up
@@ -77,6 +78,23 @@ def restart(invocation: Invocation, name: str) -> None:
         _report_outcome(invocation, await change(log, entry, entry.wanted), "restarting")
         await _is_served(log, entry)
 
+    with_control(invocation, work)
+
+
+def recopy(invocation: Invocation, name: str, table: str, *, deletes_uncertain: bool, yes: bool) -> None:
+    async def work(log: ControlLog) -> None:
+        entry = find_connector(log, name)
+        await log.write({subject_key("recopy", entry.id, topic): CopyRequest(deletes_uncertain)})
+        entry = await change(log, entry, entry.wanted)  # A task reads the requests when it starts.
+        _report_outcome(invocation, entry, "requested")
+        if entry.wanted != "running":
+            note(f"It is {entry.wanted}, and copies {table} when it runs again.")
+        elif await _is_served(log, entry):
+            note(f"To follow the copy of {table}: streamctl connect status {name} --watch")
+
+    topic = with_control(invocation, lambda log: topic_of_table(log, find_connector(log, name), table))
+    if deletes_uncertain:
+        confirm_change(invocation, f"Delete rows of {table} that may be of removed partitions?", yes=yes)
     with_control(invocation, work)
 
 

@@ -68,6 +68,12 @@ async def change_topic(
             ended = ["the hold on deletion ends"]
     if changes.partitions is not None:
         outcome = await admin.add_partitions(name, changes.partitions, validate_only=validate_only)
+        is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in before.settings)
+        if is_compacted and changes.partitions > len(before.partitions):
+            cluster.warn(
+                f"Topic '{name}' is compacted. A key that moves to another partition leaves its old record "
+                "behind, which neither updates nor tombstones remove."
+            )
     if changes.replication_factor is not None:
         moves = await resize(cluster, name, changes.replication_factor, validate_only=validate_only)
     described = await admin.describe_topic_settings(name) if changes.unset else {}

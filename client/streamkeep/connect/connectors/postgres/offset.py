@@ -6,19 +6,23 @@ releases ignore them. Do not add elements to a tuple, because earlier releases c
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from streamkeep.connect.connectors.postgres.settings import TableName
+
 JsonOffset: TypeAlias = dict[str, Any]
-"""The source's offset in its stored form: one entry for the WAL position, and one for each topic.
+"""The source's offset in its stored form: one entry for the WAL position, and two for each topic.
 
 A commit writes only the changed entries, so its size does not grow with the number of tables.
 """
 POSITION = "position"
 UNKNOWN = 0
+_HISTORY = "history"
 
 
 class KeyColumn(NamedTuple):
@@ -44,6 +48,10 @@ class Table(Struct, frozen=True, omit_defaults=True):
     is_partitioned: bool
     has_generated_columns: bool = False
     """Whether the publication sends stored generated columns of this table."""
+
+    @property
+    def label(self) -> str:
+        return TableName(self.schema, self.name).label
 
 
 class Heap(NamedTuple):
@@ -97,6 +105,65 @@ class Captured(Struct, frozen=True, omit_defaults=True):
     """Whether the topic keeps the records of removed rows when the table is copied to it again."""
 
 
+class Attribute(Struct, frozen=True, omit_defaults=True):
+    """A table's column. Its `number` stays the same when it is renamed."""
+
+    number: int
+    name: str
+    type_oid: int
+    version: int
+    """The id of the transaction that last altered the column."""
+    type_parts: tuple[int, ...] = ()
+    """A hash of each enum label, and of the fields of each composite type, within the column's type."""
+    is_sent: bool = True
+    """False for a generated column that the publication omits."""
+    is_dropped: bool = False
+    former_names: tuple[str, ...] = ()
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return self.name, *self.former_names
+
+
+class Leaf(NamedTuple):
+    """A table or partition that stores rows, and what is known about the records within its bounds.
+
+    Those before `replaced_ms` may be of a removed or truncated partition. Those from `intact_ms` on are not.
+    """
+
+    heap: Heap
+    replaced_ms: int
+    intact_ms: int
+
+
+class TopicShape(NamedTuple):
+    id: str
+    partitions: int
+
+
+class History(Struct, frozen=True, omit_defaults=True):
+    """What the connector knows about the records in a table's topic. Unlike `Captured`, it outlives a new
+    copy and a new slot. Times are by the database's clock."""
+
+    topic: str
+    label: str
+    oid: int
+    shape: TopicShape
+    columns: tuple[Attribute, ...]
+    leaves: tuple[Leaf, ...]
+    removed_ms: int
+    """No partition has been removed or truncated since this time."""
+    altered_lsn: int = 0
+    """Changes before this position may have dropped columns, or the columns' former names."""
+    causes: tuple[str, ...] = ()
+    """Why the records may differ from the rows. Empty if they do not."""
+    noticed_ms: int = 0
+    is_emptied: bool = False
+    """Whether the whole table was truncated or replaced, so that the next copy keeps no old row."""
+    deletes_uncertain: bool = False
+    """Whether the user has asked the next copy to keep only rows that are certainly of removed partitions."""
+
+
 class Origin(Struct, frozen=True):
     """Identifies the server, timeline and database that an LSN belongs to."""
 
@@ -122,11 +189,26 @@ class Offset(Struct, frozen=True, omit_defaults=True):
 
     None if there is no such transaction.
     """
+    histories: tuple[History, ...] = ()
+    truncated: tuple[int, ...] = ()
+    """The oids of the tables whose TRUNCATE is not in their histories yet."""
 
 
 def load_offset(entries: JsonOffset) -> Offset:
-    captured = [entry for name, entry in entries.items() if name != POSITION]
-    return msgspec.convert({**entries[POSITION], "captured": captured}, Offset)
+    captured = [entry for name, entry in entries.items() if name != POSITION and _HISTORY not in entry]
+    histories = [entry[_HISTORY] for entry in entries.values() if _HISTORY in entry]
+    return msgspec.convert({**entries[POSITION], "captured": captured, "histories": histories}, Offset)
+
+
+def changed_histories(before: Mapping[str, History], after: Mapping[str, History]) -> JsonOffset:
+    """Return the entries that store the difference between two sets of histories, given by topic."""
+    entries: JsonOffset = {f"{topic}:{_HISTORY}": None for topic in before.keys() - after.keys()}
+    for topic, each in after.items():
+        if each != before.get(topic):
+            # Releases before 0.4 take it for a table that was removed, and delete it before it is outdated.
+            table = Table(f"{topic}:{_HISTORY}", "", "", 0, 0, (), is_partitioned=False)
+            entries[table.topic] = msgspec.to_builtins({"table": table, _HISTORY: each})
+    return entries
 
 
 def changed_entries(before: tuple[Captured, ...], offset: Offset) -> JsonOffset:
@@ -134,7 +216,7 @@ def changed_entries(before: tuple[Captured, ...], offset: Offset) -> JsonOffset:
 
     `before` holds the previous table states. A removed table maps to None.
     """
-    entries = {POSITION: msgspec.to_builtins(replace(offset, captured=()))}
+    entries = {POSITION: msgspec.to_builtins(replace(offset, captured=(), histories=()))}
     if before != offset.captured:
         old, new = set(before), set(offset.captured)
         entries |= {each.table.topic: None for each in old - new}

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from typing import TypeAlias
 
@@ -16,6 +16,7 @@ from streamkeep.connect import Batch, Context, Record
 from streamkeep.connect.connectors.postgres.catalog import drift
 from streamkeep.connect.connectors.postgres.catalog.state import CatalogState
 from streamkeep.connect.connectors.postgres.catalog.tables import define_tables
+from streamkeep.connect.connectors.postgres.copying.kept_rows import KeptRows
 from streamkeep.connect.connectors.postgres.copying.snapshot import Snapshot, take_snapshot
 from streamkeep.connect.connectors.postgres.copying.stale_keys import find_stale_keys
 from streamkeep.connect.connectors.postgres.database import Server
@@ -33,17 +34,25 @@ from streamkeep.connect.connectors.postgres.offset import (
     POSITION,
     Captured,
     Fingerprint,
+    History,
     JsonOffset,
     Offset,
     Table,
     changed_entries,
+    changed_histories,
 )
 from streamkeep.connect.connectors.postgres.replication import lookups
 from streamkeep.connect.connectors.postgres.replication.assembler import Assembler
 from streamkeep.connect.connectors.postgres.replication.slot import flushed_lsn
 from streamkeep.connect.connectors.postgres.replication.stream import ReplicationStream
 from streamkeep.connect.connectors.postgres.setup.installation import Installation
+from streamkeep.connect.connectors.postgres.watcher import Watcher
+from streamkeep.connect.control.messages import Messages
+from streamkeep.connect.settings.transforms import BUILT_IN
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams import Clock
+
+_logger = get_logger(__name__)
 
 Batches: TypeAlias = AsyncGenerator[Batch[JsonOffset], None]
 Rejections: TypeAlias = Sequence[tuple[Record, str]]
@@ -65,13 +74,19 @@ class OffsetTracker:
         """
         self.last_yielded = start
         self._captured = stored.captured if stored else ()
+        self.histories = {each.topic: each for each in stored.histories} if stored else {}
         self._batches = 0
         self._all_stored = asyncio.Event()
 
-    def batch(self, records: Sequence[Record], offset: Offset) -> Batch[JsonOffset]:
-        """Return a batch of `records` that stores only the changed parts of `offset`."""
+    def batch(
+        self, records: Sequence[Record], offset: Offset, histories: Mapping[str, History]
+    ) -> Batch[JsonOffset]:
+        """Return a batch of `records` that stores only the changed parts of `offset` and `histories`."""
         # Consecutive batches can have the same LSN, so they are numbered to tell which one was committed.
         entries = changed_entries(self._captured, offset)
+        if histories != self.histories:
+            entries |= changed_histories(self.histories, histories)
+        self.histories = dict(histories)
         self.last_yielded, self._captured = offset, offset.captured
         self._batches += 1
         entries[POSITION]["batch"] = self._batches
@@ -110,11 +125,14 @@ class Reader:
         self._clock = clock
         self._format = FORMATS[start.format](context.name, start.origin.database, clock)
         self._assembler = Assembler(start, ignore_truncate=installation.settings.on_truncate == "ignore")
+        self._watcher = Watcher(context, start.format, start.histories)
         self._last_batch_s = -math.inf
 
     async def batches(self) -> Batches:
         end_lsn = await flushed_lsn(self._database) if self._context.once else math.inf
         yield self._batch([])
+        async for batch in self._accept_copy_requests():
+            yield batch
         while (needs_copy := await self._needs_copy()) or self._assembler.offset.lsn < end_lsn:
             async with aclosing(self._copy_tables() if needs_copy else self._follow(end_lsn)) as batches:
                 async for batch in batches:
@@ -122,6 +140,33 @@ class Reader:
         yield self._batch([])
         await self._progress.wait_until_stored()
         self._stream.confirm(self._progress.stored_lsn)
+
+    async def _accept_copy_requests(self) -> Batches:
+        """Move the requests of `streamctl connect recopy`, which restarts the task, into the offset."""
+        messages = Messages(self._context.client, self._context.id)
+        if not (requests := await messages.copy_requests()):
+            return
+        captured = self._assembler.offset.captured
+        for topic in requests.keys() & self._watcher.histories.keys():
+            self._watcher.update(topic, deletes_uncertain=requests[topic].deletes_uncertain)
+        self._assembler.capture(self._restarted(it) if it.table.topic in requests else it for it in captured)
+        yield self._batch([])
+        await self._progress.wait_until_stored()
+        await messages.remove_copy_requests(requests)
+
+    def _restarted(self, captured: Captured) -> Captured:
+        """Return the state from which to copy a table again while its changes are still streamed."""
+        table, history = captured.table, self._watcher.histories.get(captured.table.topic)
+        why = "; ".join(history.causes if history else ()) or "it was requested"
+        _logger.info("%s: copying %s again: %s", self._context.name, table.label, why)
+        # If every deletion was streamed, the only rows that the table lacks are those to keep.
+        has_all_deletions = captured.copied_to is None or captured.keeps_old_rows
+        keeps = self._installation.settings.keeps_removed_rows(is_partitioned=table.is_partitioned)
+        deletes = history is not None and history.deletes_uncertain and self._keeps_partitions(table)
+        return replace(captured, copied_to=(), keeps_old_rows=keeps and has_all_deletions and not deletes)
+
+    def _keeps_partitions(self, table: Table) -> bool:
+        return table.is_partitioned and self._installation.settings.on_removed_partition == "keep"
 
     async def _needs_copy(self) -> bool:
         catalog = await CatalogState.of(self._database, await self._installation.publish())
@@ -135,6 +180,7 @@ class Reader:
         """
         # While the stream is behind the catalog, its unread changes may explain a difference. The table's
         # state is then kept, and is compared again later.
+        await self._observe(catalog)
         captured, complete = [], set()
         for each in catalog.still_valid(self._assembler.offset.captured):
             keeps = self._installation.settings.keeps_removed_rows(is_partitioned=each.table.is_partitioned)
@@ -144,14 +190,25 @@ class Reader:
             captured.append(drift.with_fingerprint(each, catalog.fingerprints[each.table]))
             if each.copied_to is None:
                 complete.add(each.table)
+                await self._watcher.report(each.table)
         self._assembler.capture(captured)
         for each in captured:
             self._database.remember_types(each.fingerprint.types if each.fingerprint else ())
         return [table for table in catalog.fingerprints if table not in complete]
 
+    async def _observe(self, catalog: CatalogState) -> None:
+        await self._watcher.observe(catalog.database, catalog.tables, self._assembler.offset)
+        self._assembler.forget_truncations()
+        if self._installation.settings.on_stale_copy == "snapshot":
+            stale = {topic for topic, each in self._watcher.histories.items() if each.causes}
+            self._assembler.capture(
+                self._restarted(each) if each.table.topic in stale and each.copied_to != () else each
+                for each in self._assembler.offset.captured
+            )
+
     def _batch(self, records: Sequence[Record], rejected: Rejections = ()) -> Batch[JsonOffset]:
         self._last_batch_s = self._clock.monotonic()
-        batch = self._progress.batch(records, self._assembler.offset)
+        batch = self._progress.batch(records, self._assembler.offset, self._watcher.histories)
         batch.rejected = rejected
         return batch
 
@@ -180,6 +237,7 @@ class Reader:
         commit lets PostgreSQL free the WAL that other tables produce while the replicated tables are idle.
         """
         has_moved = self._assembler.offset != self._progress.last_yielded
+        has_moved = has_moved or self._watcher.histories != self._progress.histories
         return has_moved and self._clock.monotonic() - self._last_batch_s >= IDLE_OFFSET_INTERVAL_S
 
     async def _assemble(self, end_lsn: float) -> None:
@@ -190,6 +248,9 @@ class Reader:
             data = received.popleft()
             message = decode(data)
             if isinstance(message, Relation):
+                if table := assembler.table(message.oid):
+                    names = [each.name for each in message.columns]
+                    await self._watcher.observe_stream(self._database, table, names, assembler.xid)
                 assembler.describe(message, await self._database.readings(message.columns))
             elif isinstance(message, TypeName):
                 await self._database.infer_type(message)
@@ -237,26 +298,41 @@ class Reader:
                 async with aclosing(self._copy(snapshot, table, catalog.fingerprints[table])) as batches:
                     async for batch in batches:
                         yield batch
+        await self._progress.wait_until_stored()  # A notice is withdrawn only after its repair is committed.
 
     async def _copy(self, snapshot: Snapshot, table: Table, fingerprint: Fingerprint) -> Batches:
         """Bring a table's topic in line with the snapshot. First write tombstones for the rows that the table
         no longer has. Then copy the table's rows, unless the topic already has all of them."""
         others = {each.table: each for each in self._assembler.offset.captured}
         copy = others.pop(table, Captured(table, (), fingerprint))
-        if not copy.keeps_old_rows:
+        if not copy.keeps_old_rows or self._watcher.histories[table.topic].shape.partitions > 1:
             async with find_stale_keys(self._context, snapshot, table, self._format) as stale:
-                for records in stale.deletions():
-                    if copy.copied_to is not None or stale.may_delete_live_rows:
-                        # If a transform changes keys, this may delete copied rows, so restart the copy.
-                        self._assembler.capture(others.values())
-                        copy = Captured(table, (), fingerprint)
+                for records in stale.stranded_deletions():
                     yield self._batch(records)
+                if not copy.keeps_old_rows:
+                    async for records in stale.deletions(self._kept_rows(snapshot, table)):
+                        if copy.copied_to is not None or stale.may_delete_live_rows:
+                            # If a transform changes keys, this may delete copied rows, so restart the copy.
+                            self._assembler.capture(others.values())
+                            copy = Captured(table, (), fingerprint)
+                        yield self._batch(records)
+                    await self._watcher.report_missing_rows(table, stale.counts)
+        self._watcher.update(table.topic, is_emptied=False, deletes_uncertain=False)
+        if copy.copied_to == ():
+            self._watcher.update(table.topic, causes=())
         if copy.copied_to is not None:
             async with aclosing(self._copy_rows(snapshot, copy, list(others.values()))) as batches:
                 async for batch in batches:
                     yield batch
         self._assembler.capture([*others.values(), Captured(table, fingerprint=fingerprint)])
         yield self._batch([])
+
+    def _kept_rows(self, snapshot: Snapshot, table: Table) -> KeptRows | None:
+        history = self._watcher.histories[table.topic]
+        if history.is_emptied or not self._keeps_partitions(table):
+            return None
+        has_own_keys = all(type(each) in BUILT_IN.values() for each in self._context.transforms)
+        return KeptRows(snapshot.database, table, history, has_own_keys=has_own_keys)
 
     async def _copy_rows(self, snapshot: Snapshot, copy: Captured, others: Sequence[Captured]) -> Batches:
         layout = await snapshot.layout(copy.table)

@@ -35,6 +35,11 @@ class TableName(NamedTuple):
             raise ValueError(f'tables: {text!r} is not a name such as public.orders or sales."Order Lines"')
         return cls(_unquote(found[1] or "public"), _unquote(found[2]))
 
+    @property
+    def label(self) -> str:
+        """The name as it is written in `tables`, with quotes only where they are needed."""
+        return ".".join(each if re.fullmatch(r"[a-z0-9_]+", each) else quote(each) for each in self)
+
     def __str__(self) -> str:
         """Return the schema-qualified name, quoted for SQL."""
         return f"{quote(self.schema)}.{quote(self.table)}"
@@ -73,6 +78,9 @@ class Settings:
     """The name of an existing publication to use, which the connector never changes. By default, the
     connector creates and manages its own.
     """
+    on_stale_copy: Literal["warn", "snapshot"] = "warn"
+    """What to do when a table's earlier records may no longer match its rows, because its columns changed, or
+    its topic was recreated or got more partitions: post a notice, or copy that table again."""
 
     def __post_init__(self) -> None:
         if not self.table_names():

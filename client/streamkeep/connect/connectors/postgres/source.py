@@ -20,6 +20,7 @@ from streamkeep.connect.connectors.postgres.settings import Names, Settings
 from streamkeep.connect.connectors.postgres.setup.health import Health
 from streamkeep.connect.connectors.postgres.setup.installation import Installation
 from streamkeep.connect.connectors.postgres.verification import CapturedTable
+from streamkeep.connect.connectors.postgres.watcher import Watcher
 from streamkeep.connect.control.offsets import OffsetStore
 from streamkeep.connect.control.topics import OFFSETS_TOPIC, topic_exists
 from streamkeep.connect.settings.transforms import Transform
@@ -48,6 +49,10 @@ class Postgres(Settings, Source[JsonOffset]):
                 except Refused:
                     # The offset may have been outdated. Waiting for the latest one can take a minute.
                     await installation.check_slot(replication, partial(self._stored_offset, wait=True))
+            if self.context.transforms:
+                stored = await self._stored_offset(wait=False)
+                watcher = Watcher(self.context, self.format, stored.histories if stored else ())
+                await watcher.check_transforms(await define_tables(installation.database, self._names))
 
     async def delete(self) -> None:
         async with self._installation() as installation:

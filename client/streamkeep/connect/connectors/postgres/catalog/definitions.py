@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from streamkeep.connect.connectors.postgres.offset import KeyColumn
+from streamkeep.connect.connectors.postgres.offset import Attribute, Heap, KeyColumn
 from streamkeep.connect.connectors.postgres.settings import TableName
 
 
@@ -45,6 +45,14 @@ class Member(Struct, frozen=True):
     was_attached: bool
     """Whether this partition was added with ATTACH PARTITION. If not, all its rows were written while it was
     part of the table."""
+    is_default: bool
+    """Whether this partition or one of its parents is a default partition."""
+    filled: frozenset[str]
+    """The columns that were added with a default for the existing rows, since the last rewrite."""
+
+    @property
+    def heap(self) -> Heap:
+        return Heap(self.oid, self.filenode, self.attachment)
 
     @property
     def generated(self) -> frozenset[str]:
@@ -72,6 +80,7 @@ class Definition(Struct, frozen=True):
     members: tuple[Member, ...]
     """The table itself, followed by all its partitions."""
     columns: dict[str, Column]
+    attributes: tuple[Attribute, ...]
     ancestors: tuple[TableName, ...]
     """The partitioned tables of which this table is a partition."""
     children: tuple[TableName, ...]

@@ -19,7 +19,7 @@ def fingerprint(table: Definition, types: Iterable[StoredType]) -> Fingerprint:
         coverage=table.coverage,
         key_versions=tuple(column.version for column in key),
         key_labels=tuple(label for column in key for label in column.labels),
-        heaps=tuple(Heap(leaf.oid, leaf.filenode, leaf.attachment) for leaf in table.leaves),
+        heaps=tuple(leaf.heap for leaf in table.leaves),
         types=tuple(sorted(types)),
     )
 
@@ -35,7 +35,7 @@ def with_fingerprint(captured: Captured, new: Fingerprint) -> Captured:
 def have_keys_changed(old: Fingerprint, new: Fingerprint) -> bool:
     """Return whether existing rows may have different keys in the catalog state `new` than in `old`, because
     a key column was rewritten or one of its enum labels was renamed."""
-    is_rewritten = bool(_rewritten(old, new)) and old.key_versions != new.key_versions
+    is_rewritten = bool(rewritten(old.heaps, new.heaps)) and old.key_versions != new.key_versions
     return is_rewritten or not set(old.key_labels) <= set(new.key_labels)
 
 
@@ -52,7 +52,7 @@ def suspect_heaps(old: Fingerprint, table: Definition, new: Fingerprint) -> set[
     # A rewrite may come from SET UNLOGGED, which suspends replication. PostgreSQL refuses that only for a
     # table that a publication names. For any other, it looks the same as a harmless rewrite such as VACUUM
     # FULL.
-    return attached | (_rewritten(old, new) - ({table.root.oid} if table.membership else set()))
+    return attached | (rewritten(old.heaps, new.heaps) - ({table.root.oid} if table.membership else set()))
 
 
 def has_lost_rows(old: Fingerprint, new: Fingerprint, suspects: Collection[int]) -> bool:
@@ -62,7 +62,9 @@ def has_lost_rows(old: Fingerprint, new: Fingerprint, suspects: Collection[int])
     have changed.
     """
     unchanged = {heap.oid for heap in new.heaps if heap.oid not in suspects}
-    return any(oid not in unchanged for oid in _rewritten(old, new) | {heap.oid for heap in old.heaps})
+    return any(
+        oid not in unchanged for oid in rewritten(old.heaps, new.heaps) | {heap.oid for heap in old.heaps}
+    )
 
 
 def after_truncate(captured: Captured) -> Captured:
@@ -88,10 +90,10 @@ def with_partition(captured: Captured, oid: int) -> Captured:
     return replace(captured, fingerprint=replace(old, heaps=(*old.heaps, Heap(oid, oid, UNKNOWN))))
 
 
-def _rewritten(old: Fingerprint, new: Fingerprint) -> set[int]:
+def rewritten(old: Iterable[Heap], new: Iterable[Heap]) -> set[int]:
     """Return the oids of the tables and partitions whose data file (filenode) changed between the catalog
     states `old` and `new`. One that is missing from `old` counts as rewritten if its filenode differs from
     its oid, because PostgreSQL creates them equal.
     """
-    before = {heap.oid: heap.filenode for heap in old.heaps}
-    return {heap.oid for heap in new.heaps if before.get(heap.oid, heap.oid) not in (UNKNOWN, heap.filenode)}
+    before = {heap.oid: heap.filenode for heap in old}
+    return {heap.oid for heap in new if before.get(heap.oid, heap.oid) not in (UNKNOWN, heap.filenode)}

@@ -26,8 +26,8 @@ class CatalogState:
         fingerprints: Mapping[Table, Fingerprint],
     ) -> None:
         self.fingerprints = fingerprints
-        self._database = database
-        self._tables = tables
+        self.database = database
+        self.tables = tables
 
     @classmethod
     async def of(cls, database: Database, tables: Mapping[Table, Definition]) -> CatalogState:
@@ -65,8 +65,8 @@ class CatalogState:
             return None
         if old.coverage != new.coverage:
             return Captured(captured.table, (), new)
-        suspects = drift.suspect_heaps(old, self._tables[captured.table], new)
-        if suspects and suspects != await empty_relations(self._database, suspects):
+        suspects = drift.suspect_heaps(old, self.tables[captured.table], new)
+        if suspects and suspects != await empty_relations(self.database, suspects):
             return Captured(captured.table, (), new, keeps_old_rows=keeps_rows)
         if not drift.has_lost_rows(old, new, suspects):
             return None

@@ -9,7 +9,7 @@ import msgspec
 from streamkeep.connect.connectors.postgres.catalog.definitions import Definition
 from streamkeep.connect.connectors.postgres.catalog.requirements import table_problems
 from streamkeep.connect.connectors.postgres.database import Database
-from streamkeep.connect.connectors.postgres.offset import Table
+from streamkeep.connect.connectors.postgres.offset import Attribute, Table
 from streamkeep.connect.connectors.postgres.problems import refuse_if_any
 from streamkeep.connect.connectors.postgres.settings import Names, TableName
 
@@ -33,18 +33,21 @@ _GENERATED = "array(select attname from pg_attribute where attrelid = m.oid and 
 # ATTACH PARTITION updates the catalog row of every column. So if one is still as old as the row of the system
 # column ctid, the table was created as a partition.
 _MEMBERS = f"""
-with recursive tree(oid, attachment, was_attached) as (
-    select c.oid, 0::int8, false
+with recursive tree(oid, attachment, was_attached, is_default) as (
+    select c.oid, 0::int8, false, false
     union all
     select inhrelid, attachment + i.xmin::text::int8, was_attached or not exists (
         select from pg_attribute a join pg_attribute system using (attrelid)
         where attrelid = inhrelid and a.attnum > 0 and system.attnum = -1
           and a.xmin = system.xmin and a.cmin = system.cmin
+    ), is_default or exists (
+        select from pg_partitioned_table where partrelid = inhparent and partdefid = inhrelid
     )
     from pg_inherits i, tree where inhparent = tree.oid and c.relkind = 'p' and not inhdetachpending
 )
 select m.oid::int8, array[ms.nspname, m.relname] as name, m.relkind as kind, m.relpersistence as persistence,
-    m.relreplident as identity, m.relfilenode::int8 as filenode, attachment, was_attached,
+    m.relreplident as identity, m.relfilenode::int8 as filenode, attachment, was_attached, is_default,
+    array(select attname from pg_attribute where attrelid = m.oid and atthasmissing) as filled,
     array(select to_json(found) from ({_INDEXES}) found) as indexes,
     {_GENERATED.format("s")} as stored_generated, {_GENERATED.format("v")} as virtual_generated
 from tree join pg_class m using (oid) join pg_namespace ms on ms.oid = m.relnamespace
@@ -60,6 +63,33 @@ select coalesce(json_object_agg(attname, json_build_object(
 )), '{}')
 from pg_attribute a join pg_type t on t.oid = atttypid where attrelid = c.oid and attnum > 0
 """
+# Types with oids below 16384 are built in, and never change.
+_TYPE_PARTS = """
+with recursive used(oid) as (
+    select a.atttypid where a.atttypid >= 16384
+    union
+    select part from used join pg_type t using (oid), unnest(
+        array[t.typbasetype, t.typelem]
+        || array(select atttypid from pg_attribute where attrelid = t.typrelid and attnum > 0)
+        || array(select rngsubtype from pg_range where t.oid in (rngtypid, rngmultitypid))
+    ) part where part >= 16384
+)
+select hashtext(part) from used, lateral (
+    select e.oid || ':' || enumlabel from pg_enum e where enumtypid = used.oid
+    union all
+    select used.oid || string_agg(' ' || attnum, '' order by attnum) from pg_type t
+    join pg_attribute on attrelid = t.typrelid where t.oid = used.oid and attnum > 0 and not attisdropped
+) parts(part) where part is not null order by 1
+"""
+_ATTRIBUTES = f"""
+select coalesce(json_agg(json_build_object(
+    'number', attnum, 'name', attname, 'type_oid', atttypid::int8, 'version', a.xmin::text::int8,
+    'type_parts', case when atttypid < 16384 then array[]::int[] else array({_TYPE_PARTS}) end,
+    'is_sent', attgenerated = '' or attgenerated = 's' and {{sends_generated}}
+) order by attnum), '[]')
+from pg_attribute a where attrelid = {{oid}} and attnum > 0 and not attisdropped
+"""
+_SENDS_GENERATED = "(to_jsonb(p) ->> 'pubgencols' = 's') is true"
 _ANCESTORS = """
 with recursive up(oid, link) as (
     select inhparent, xmin::text from pg_inherits where inhrelid = c.oid and c.relispartition
@@ -97,6 +127,7 @@ _TABLES = f"""
 select json_build_object(
     'members', array(select to_json(member) from ({_MEMBERS}) member),
     'columns', ({_COLUMNS}),
+    'attributes', ({_ATTRIBUTES.format(oid="c.oid", sends_generated=_SENDS_GENERATED)}),
     'ancestors', {_NAMES.format("ancestors.oids")},
     'children', {_NAMES.format(_CHILDREN)},
     'server_version', current_setting('server_version_num')::int / 10000,
@@ -108,7 +139,7 @@ select json_build_object(
     'is_covered', r.oid is not null or p.puballtables is true
         or exists (select from schemas where pnpubid = p.oid and pnnspid = s.oid),
     'coverage', concat_ws(' ', p.xmin, case when r.oid is null then ({_INDIRECT_ENTRIES}) end),
-    'publishes_generated', (to_jsonb(p) ->> 'pubgencols' = 's') is true
+    'publishes_generated', {_SENDS_GENERATED}
 )::text
 from unnest($1::name[], $2::name[]) wanted(nspname, relname)
 join pg_namespace s using (nspname)
@@ -142,6 +173,13 @@ async def define_tables(database: Database, names: Names) -> dict[Table, Definit
     found = await look_up(database, names.topics.values(), names.publication)
     refuse_if_any(table_problems(found))
     return {_table(topic, each): each for topic, name in names.topics.items() if (each := found[name])}
+
+
+async def attributes_of(database: Database, table: Table) -> tuple[Attribute, ...]:
+    """Return the table's present columns, even if it was renamed. A dropped table has none."""
+    query = f"select ({_ATTRIBUTES.format(oid='$1', sends_generated='$2')})::text as attributes"
+    text = await database.value(query, table.oid, table.has_generated_columns)
+    return msgspec.json.decode(text, type=tuple[Attribute, ...])
 
 
 async def empty_relations(database: Database, oids: Iterable[int]) -> set[int]:

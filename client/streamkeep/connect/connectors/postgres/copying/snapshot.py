@@ -61,8 +61,8 @@ class Snapshot:
         columns = [Column(*row) for row in rows]
         return Layout(table, await self.database.readings(columns))
 
-    async def key_layout(self, table: Table) -> Layout:
-        columns = [Column(column.name, column.type_oid) for column in table.key]
+    async def key_layout(self, table: Table, extra: Sequence[Column] = ()) -> Layout:
+        columns = [*(Column(column.name, column.type_oid) for column in table.key), *extra]
         return Layout(table, await self.database.readings(columns))
 
     async def pages(self, layout: Layout, after: Sequence[str] | None = None) -> AsyncIterator[list[Row]]:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
-from collections.abc import AsyncIterator, Iterator
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager, closing
+from dataclasses import replace
 
 from streamkeep.client import Client
 from streamkeep.connect import Context, Record
+from streamkeep.connect.connectors.postgres.copying.kept_rows import Fate, KeptRows
 from streamkeep.connect.connectors.postgres.copying.snapshot import Snapshot
 from streamkeep.connect.connectors.postgres.decoding.events import Layout
 from streamkeep.connect.connectors.postgres.decoding.formats import Format
+from streamkeep.connect.connectors.postgres.decoding.pgoutput import Column
 from streamkeep.connect.connectors.postgres.decoding.utf8 import is_utf8
 from streamkeep.connect.connectors.postgres.offset import Table
 from streamkeep.consumer.consumer import Consumer
@@ -18,6 +23,18 @@ from streamkeep.offsets import confirmed_ends
 from streamkeep_common.errors import UnknownTopicError
 
 _PAGE_KEYS = 2000
+_LEAF = Column("tableoid", 26)
+# `keys` has each key's last record.
+_SCHEMA = """
+create table keys (
+    key blob, partition, time_ms, is_live, is_tombstone, primary key (key, partition)
+) without rowid;
+create table stranded (key blob, partition, primary key (key, partition)) without rowid
+"""
+_MOVED = "select key, count(*) > 1 from keys where key >= ? group by key order by key limit ?"
+_LATEST_FIRST = """
+select partition, is_live, is_tombstone from keys where key = ? order by time_ms desc, is_live desc
+"""
 
 
 class StaleKeys:
@@ -32,23 +49,54 @@ class StaleKeys:
         It is set if the table has a key that the topic lacks. A transform may then have rewritten that key,
         so that the row's record only looks stale.
         """
+        self.counts = Counter[Fate]()
+        self._oldest_ms: dict[int, int] = {}
+        """The time of the oldest record whose row exists, by the oid of the row's PostgreSQL partition."""
         self._keys = keys
         self._snapshot = snapshot
-        self._layout = layout
+        self._table = layout.table
+        self._event = snapshot.event("d", layout, [])
         self._output = output
 
     async def subtract_table(self) -> None:
-        layout = self._layout
+        layout = await self._snapshot.key_layout(self._table, [_LEAF] if self._table.is_partitioned else [])
+        has_stranded = self._keys.execute("select 1 from stranded").fetchone()
         async for rows in self._snapshot.pages(layout):
-            present = [(self._output.key(layout, layout.values(row)),) for row in rows if is_utf8(row)]
+            values = [layout.values(row) for row in rows if is_utf8(row)]
+            present = [(self._output.key(layout, each),) for each in values]
+            if self._table.is_partitioned:
+                for each, key in zip(values, present, strict=True):
+                    self._note_age(int(str(each[_LEAF.name])), key)
             found = self._keys.executemany("delete from keys where key = ? and is_live", present).rowcount
             self.may_delete_live_rows |= found < len(present)
+            if has_stranded:
+                self._keys.executemany("delete from stranded where key = ?", present)
 
-    def deletions(self) -> Iterator[list[Record]]:
-        event = self._snapshot.event("d", self._layout, [])
-        stale = self._keys.execute("select key from keys where is_live")
-        while page := stale.fetchmany(_PAGE_KEYS):
-            yield list(self._output.deletions(event, (key for (key,) in page)))
+    def _note_age(self, leaf: int, key: tuple[bytes]) -> None:
+        for (time_ms,) in self._keys.execute("select time_ms from keys where key = ? and is_live", key):
+            self._oldest_ms[leaf] = min(time_ms, self._oldest_ms.get(leaf, time_ms))
+
+    async def deletions(self, kept: KeptRows | None) -> AsyncGenerator[list[Record]]:
+        """Yield the tombstones in pages. With `kept`, spare the rows that may be of removed partitions."""
+        if kept:
+            await kept.prepare(self._oldest_ms)
+        stale = self._keys.execute("select key, time_ms from keys where is_live")
+        while page := dict(stale.fetchmany(_PAGE_KEYS)):
+            fates = await kept.fates(page) if kept else dict.fromkeys(page, Fate.DELETED)
+            self.counts.update(fates.values())
+            if keys := [key for key, fate in fates.items() if fate is Fate.DELETED]:
+                yield list(self._output.deletions(self._event, keys))
+
+    def stranded_deletions(self) -> Iterator[list[Record]]:
+        """Yield tombstones for the records that deleted rows have left in their keys' former partitions."""
+        # Existing rows get none, because a consumer could read it after their record in the new partition.
+        stranded = self._keys.execute("select key, partition from stranded")
+        while page := stranded.fetchmany(_PAGE_KEYS):
+            yield [
+                replace(record, partition=partition)
+                for key, partition in page
+                for record in self._output.deletions(self._event, [key])
+            ]
 
 
 @asynccontextmanager
@@ -61,7 +109,7 @@ async def find_stale_keys(
     """
     # A database without a name spills to a temporary file, so the keys need not fit in memory.
     with closing(sqlite3.connect("")) as keys:
-        keys.execute("create table keys (key blob primary key, is_live) without rowid")
+        keys.executescript(_SCHEMA)
         await _load_topic(keys, context.client, context.routed(table.topic), output.signature(table))
         result = StaleKeys(keys, snapshot, await snapshot.key_layout(table), output)
         if keys.total_changes:
@@ -89,5 +137,25 @@ async def _load_topic(
         async with aclosing(consumer.records(until=ends)) as records:
             async for record in records:
                 if record.key is not None:
-                    is_live = record.value is not None and signature in record.headers
-                    keys.execute("replace into keys values (?, ?)", (record.key, is_live))
+                    is_own, is_tombstone = signature in record.headers, record.value is None
+                    committed_ms = dict(record.headers).get("committed_ms") if is_own else None
+                    time_ms = int(committed_ms or record.timestamp_ms)
+                    row = record.key, record.partition, time_ms, is_own and not is_tombstone, is_tombstone
+                    keys.execute("replace into keys values (?, ?, ?, ?, ?)", row)
+    if len(ends) > 1:
+        await _keep_latest(keys)
+
+
+async def _keep_latest(keys: sqlite3.Connection) -> None:
+    """Keep one record of each key that has moved to an added partition. If that is a tombstone, remember the
+    key's other records as stranded."""
+    start = b""
+    while page := keys.execute(_MOVED, (start, _PAGE_KEYS)).fetchall():
+        for key in (key for key, has_moved in page if has_moved):
+            (_, _, is_deleted), *older = keys.execute(_LATEST_FIRST, (key,))
+            for partition, is_live, _ in older:
+                keys.execute("delete from keys where key = ? and partition = ?", (key, partition))
+                if is_live and is_deleted:
+                    keys.execute("insert into stranded values (?, ?)", (key, partition))
+        start = page[-1][0] + b"\0"
+        await asyncio.sleep(0)

@@ -19,6 +19,7 @@ from streamkeep_common.seams import Clock
 Values: TypeAlias = Mapping[str, object]
 SNAPSHOT_XID = 0
 """The transaction id given to rows from a snapshot. No real transaction has this id."""
+ENVELOPE_FIELDS = ("before", "after", "source", "op", "ts_ms", "transaction")
 
 _json = msgspec.json.Encoder().encode
 

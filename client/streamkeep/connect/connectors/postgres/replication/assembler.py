@@ -58,6 +58,17 @@ class Assembler:
     def in_transaction(self) -> bool:
         return self._transaction is not None
 
+    @property
+    def xid(self) -> int:
+        """The id of the transaction that is being received, or 0."""
+        return self._transaction.xid if self._transaction else 0
+
+    def table(self, oid: int) -> Table | None:
+        return next((each.table for each in self._captured if each.table.oid == oid), None)
+
+    def forget_truncations(self) -> None:
+        self.offset = replace(self.offset, truncated=())
+
     def capture(self, captured: Iterable[Captured]) -> None:
         """Set the tables whose changes are turned into events. Call this only between transactions."""
         assert not self.in_transaction
@@ -118,6 +129,7 @@ class Assembler:
             self._update(change.oids, drift.after_truncate)
         elif isinstance(change, Truncate):
             self._stop_capturing(change.oids)
+            self.offset = replace(self.offset, truncated=tuple({*self.offset.truncated, *change.oids}))
         elif layout := self._layout(change.oid):
             self._open += events_of(change, layout, self._transaction)
             self._open_bytes += size + _HEADER_BYTES + _TOAST_BYTES * change.new.count(UNCHANGED)
@@ -145,7 +157,7 @@ class Assembler:
     def _layout(self, oid: int) -> Layout | None:
         if oid not in self._layouts:
             relation, readings = self._relations[oid]
-            table = next((each.table for each in self._captured if each.table.oid == oid), None)
+            table = self.table(oid)
             if table and _has_key_of(relation, table):
                 self._layouts[oid] = Layout(table, readings)
             else:

@@ -50,7 +50,7 @@ async def fetch_unchanged(database: Database, events: Sequence[Event]) -> None:
         if UNCHANGED in event.new:
             incomplete[event.layout].append(event)
     for layout, own in incomplete.items():
-        await _wait_until_visible(database, {event.transaction.xid for event in own})
+        await wait_until_visible(database, {event.transaction.xid for event in own})
         await _fetch(database, layout.table, own)
 
 
@@ -71,7 +71,11 @@ async def _fetch(database: Database, table: Table, events: Sequence[Event]) -> N
         event.fetched = fetched
 
 
-async def _wait_until_visible(database: Database, xids: set[int]) -> None:
+async def is_running(database: Database, xid: int) -> bool:
+    return bool(await database.rows(_STILL_RUNNING, [str(xid)]))
+
+
+async def wait_until_visible(database: Database, xids: set[int]) -> None:
     """Wait until queries can see these committed transactions, or raise Unavailable. Logical replication
     delivers a commit immediately, but queries do not see it while it waits for a synchronous standby.
     """

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 from msgspec.structs import replace
+from psycopg.errors import LockNotAvailable
 
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.postgres.catalog import requirements
@@ -21,9 +23,13 @@ from streamkeep.connect.connectors.postgres.setup import prerequisites
 from streamkeep.connect.connectors.postgres.setup.publication import Publication
 from streamkeep.connect.control.offsets import OffsetStore
 
+T = TypeVar("T")
 ReadOffset: TypeAlias = Callable[[], Awaitable[Offset | None]]
 
 _log = logging.getLogger(__name__)
+
+_LOCK_RETRY_S = 1.0
+_LOCKED = "waiting to change the publication, because a migration or a vacuum has locked one of its tables"
 
 
 class Installation:
@@ -74,7 +80,7 @@ class Installation:
 
         That happens to a table whose primary key is dropped, for example.
         """
-        for name in await self._publication.withdraw_unsafe_tables():
+        for name in await self._when_unlocked(self._publication.withdraw_unsafe_tables):
             _log.warning(
                 "%s is no longer published, because the application's updates to it would fail", name
             )
@@ -83,8 +89,12 @@ class Installation:
     async def publish(self) -> dict[Table, Definition]:
         """Bring the publication in line with the configured tables, and return their definitions. The tables
         are checked first, because publishing one without a key breaks the application's updates."""
-        await self.unpublish_unsafe_and_check()
-        await self._publication.prepare()
+
+        async def attempt() -> None:
+            await self.unpublish_unsafe_and_check()
+            await self._publication.prepare()
+
+        await self._when_unlocked(attempt)
         return await define_tables(self.database, self.names)
 
     async def start(self, replication: Database, stored: Offset | None) -> Offset:
@@ -101,12 +111,27 @@ class Installation:
         if self.settings.on_lost_slot == "stop":
             raise _lost_changes(gap)
         _log.warning("copying all tables again: %s", gap)
-        return await self._create(replication, origin, snapshot=True)
+        created = await self._create(replication, origin, snapshot=True)
+        if (origin.system_id, origin.database) != (stored.origin.system_id, stored.origin.database):
+            return created  # Its tables have other oids, although they were not swapped.
+        return replace(created, histories=stored.histories, truncated=stored.truncated)
 
     async def remove(self) -> None:
         if await self._owns_slot():
             await self.slot.drop()
         await self._publication.drop()
+
+    async def _when_unlocked(self, change: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a change of the publication until no other session's lock is in its way."""
+        is_first = True
+        while True:
+            try:
+                return await change()
+            except LockNotAvailable:
+                if is_first:
+                    _log.warning("%s", _LOCKED)
+                is_first = False
+                await asyncio.sleep(_LOCK_RETRY_S)
 
     async def _server_problems(self, tables: Mapping[TableName, Definition]) -> list[Problem]:
         """Return the problems with the server's settings and the role's privileges."""

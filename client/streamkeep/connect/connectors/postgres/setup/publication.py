@@ -28,6 +28,15 @@ join pg_class c on relnamespace = s.oid and relname = tablename
 left join pg_publication_rel r on prpubid = p.oid and prrelid = c.oid
 where pubname = $1
 """
+_LISTED = """
+select nspname, relname, coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') is not null as filtered
+from pg_publication_rel r join pg_class c on c.oid = prrelid join pg_namespace s on s.oid = relnamespace
+where prpubid = $1
+"""
+_SHORT_LOCK_TIMEOUT = """
+select set_config('lock_timeout', least(100, setting::int / 10 + 1)::text, true)
+from pg_settings where name = 'deadlock_timeout'
+"""
 _TABLES_OF_OTHER_OWNERS = """
 select schemaname, tablename, tableowner, rolsuper or rolname ~ '^pg_' as is_privileged from pg_tables
 join unnest($1::name[], $2::name[]) wanted(schemaname, tablename) using (schemaname, tablename)
@@ -81,9 +90,17 @@ class Publication:
         if not self.is_managed or await self._is_current(state):
             return
         if state is None:
-            await self._database.run(self._creation(self._name))
+            await self._change(self._creation(self._name))
             return
-        await self._database.run(f"{self._alter} SET TABLE {_only(self._tables)}")
+        # SET TABLE would lock the tables that stay, too.
+        rows = await self._database.rows(_LISTED, state.oid)
+        listed = {TableName(schema, table): is_filtered for schema, table, is_filtered in rows}
+        for name, is_filtered in listed.items():
+            if is_filtered or name not in self._tables:
+                await self._change(f"{self._alter} DROP TABLE ONLY {name}")
+        for name in self._tables:
+            if listed.get(name, True):
+                await self._change(f"{self._alter} ADD TABLE ONLY {name}")
         if not (self._has_all_operations(state) and state.pubviaroot):
             await self._database.run(f"{self._alter} SET ({_ALL_OPERATIONS}, {_VIA_ROOT})")
 
@@ -94,12 +111,17 @@ class Publication:
         if not self.is_managed or state is None or not state.is_owned:
             return []
         if unsafe := await self._unsafe(await self._published()):
-            await self._database.run(f"{self._alter} DROP TABLE {_only(unsafe)}")
+            await self._change(f"{self._alter} DROP TABLE {_only(unsafe)}")
         return unsafe
 
     async def drop(self) -> None:
         if self.is_managed:
             await self._database.run(f"DROP PUBLICATION IF EXISTS {quote(self._name)}")
+
+    async def _change(self, statement: str) -> None:
+        """Run a statement that locks tables. It raises LockNotAvailable before PostgreSQL would look for a
+        deadlock, which it might resolve by aborting the application's statement."""
+        await self._database.run(f"{_SHORT_LOCK_TIMEOUT}; {statement}")
 
     def _creation(self, name: str) -> str:
         return f"CREATE PUBLICATION {quote(name)} FOR TABLE {_only(self._tables)} WITH ({_VIA_ROOT})"
