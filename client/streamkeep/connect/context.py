@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from streamkeep.connect.notices import Notices
 from streamkeep.connect.policy import UNRESTRICTED, Policy
+from streamkeep.connect.records import Record
 
 if TYPE_CHECKING:
     from streamkeep.client import Client
-    from streamkeep.connect.settings.transforms import Transform
 
 
 @dataclass(kw_only=True)
@@ -60,5 +60,5 @@ class Context:
     notices: Notices = field(default_factory=Notices)
     """Warnings that stay in the connector's status, even across restarts: `await notices.post(subject, text)`
     adds one, and `await notices.withdraw(subject)` removes it. During `check`, they are only logged."""
-    transforms: Sequence[Transform] = ()
+    transforms: Sequence[Callable[[Record], Any]] = ()
     """The connector's transforms. The runtime applies them."""

@@ -15,6 +15,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.control.state import CLEANUP, Status
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.tasks.field_watch import columns_store
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import Runtime, stop_tasks
 from streamkeep.connect.tasks.sink import SinkRun
@@ -134,3 +135,4 @@ async def delete_offsets(runtime: Runtime) -> None:
     else:
         await runtime.offsets.fence()
     await runtime.offsets.delete()
+    await columns_store(runtime.context()).delete()

@@ -20,6 +20,7 @@ from streamkeep.connect.control.operations import live_workers, task_views
 from streamkeep.connect.errors import Refused, Unavailable
 from streamkeep.connect.records import Record, size_of
 from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
+from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.runtime import Runtime
 from streamkeep.connect.tasks.sink_consumer import records_of
@@ -86,7 +87,7 @@ class Comparison:
                 f"verify supports the postgres and sql connectors, not {self._runtime.definition.connector}"
             )
         topics = await self._sink_topics()
-        decoder = schema_decoder(connector, self._runtime.context())
+        decoder = schema_decoder(connector, self._runtime.context(), FieldRules(factory.transforms).hidden)
         transforms: list[Transform] = [decoder, *factory.transforms] if decoder else factory.transforms
         async with aclosing(connector.compared_tables(topics, transforms)) as tables:
             return [await self._compare(table, decoder) async for table in tables]

@@ -42,8 +42,8 @@ def with_causes(old: History, causes: Iterable[str], now: Moment) -> History:
 def topic_changes(old: TopicShape, new: TopicShape) -> Iterator[str]:
     if old.id != new.id:
         yield (
-            "the topic was replaced, so it lacks the earlier rows and reuses their offsets (before the "
-            "repair, move any files that sinks wrote from it to another folder)"
+            "the topic was replaced, so it lacks the earlier rows and reuses their offsets (a sink with "
+            "partition_by needs an empty folder before the repair)"
         )
     elif old.partitions != new.partitions:
         yield (
