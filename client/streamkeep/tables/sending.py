@@ -137,6 +137,7 @@ class _Encoder:
             name for name in names if name not in RECORD_COLUMNS and not UNNAMED_INDEX.match(name)
         ]
         self._types = column_types(reader.schema) | self._declared
+        self._unchecked_keys = set(self._key) - self._declared.keys()
         self._nulled: set[str] = set()
         """The columns in which a NaN has been sent as null."""
         if isinstance(reader, TopicTable):  # Send `_value`, because it may have fields that lack a column.
@@ -251,13 +252,27 @@ class _Encoder:
     def _keys(self, batch: pa.RecordBatch) -> list[bytes | None] | None:
         if not self._key:
             return None
-        rows = zip(*(self._column(batch, name) for name in self._key), strict=True)
+        columns = [self._column(batch, name) for name in self._key]
+        for name, values in zip(self._key, columns, strict=True):
+            self._warn_of_whole_floats(name, values)
+        rows = zip(*columns, strict=True)
         return [
             row[0]
             if len(row) == 1 and isinstance(row[0], bytes)
             else key_of(dict(zip(self._key, row, strict=True)), self._key)
             for row in rows
         ]
+
+    def _warn_of_whole_floats(self, name: str, values: list[Any]) -> None:
+        """Judge a key column by its first values. One empty cell makes pandas turn integers into floats."""
+        if name in self._unchecked_keys and (keys := [each for each in values if each is not None]):
+            self._unchecked_keys.remove(name)
+            if all(isinstance(each, float) and each.is_integer() for each in keys):
+                _logger.warning(
+                    "key column %r has whole numbers as floats, and the key 7.0 is not the key 7; declare it "
+                    "as 'integer', or as 'double' to keep these keys",
+                    name,
+                )
 
     def _timestamps_ms(self, batch: pa.RecordBatch) -> list[int] | None:
         if self._timestamp is None:

@@ -19,6 +19,7 @@ from streamkeep.datatypes.schemas import avro_type
 from streamkeep.schema_formats import Schema
 from streamkeep.schema_formats.avro.parsing import read_schema
 from streamkeep.schema_formats.avro.types import Type
+from streamkeep.serializers.registry.avro_hints import hints
 from streamkeep.serializers.registry.avro_resolving import Resolver, field_changes, widened, with_mixed_unions
 from streamkeep.serializers.registry.avro_unions import Brancher
 from streamkeep.serializers.registry.avro_wire import Codec, Definition, ForReading, ForWriting
@@ -81,6 +82,10 @@ class AvroFormat:
                 _check_unchanged(value, self._as_written(self._reading.read(BytesIO(data))), "value")
         except OverflowError as error:
             raise ValueError(str(error)) from None
+        except ValueError as error:
+            if hint := next(hints(value, self.type), None):
+                raise ValueError(f"{error}; {hint}") from None
+            raise
         return data
 
     def decode(self, payload: bytes) -> Any:

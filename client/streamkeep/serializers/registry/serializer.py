@@ -95,7 +95,10 @@ class RegistrySerializer:
     class. A failure of the registry raises SchemaRegistryError and never skips a record. Instances are
     thread-safe, and clients may share them.
 
-    A value that was read from an Avro union remembers its branch, and is written to that branch again.
+    A value that was read from an Avro union remembers its branch, and is written to that branch again. So a
+    tuple in a union means `(branch, value)`, and an array there must be a list. Avro fields of bytes and
+    decimals must be given even if they have defaults, and a Decimal's trailing zeros count towards its scale.
+    The writer's schema decides logical types: a `string` that was written as a `uuid` is read as a UUID.
     """
 
     name = "a registered schema"
@@ -334,7 +337,9 @@ class RegistrySerializer:
     def _load_writer(self) -> _Writer:
         if not self._subject:
             raise SchemaRegistryError(
-                "a RegistrySerializer without a subject can only read", advice="Pass a subject and a schema."
+                "a RegistrySerializer without a subject can only read",
+                advice="Pass a subject and a schema. Streams also writes with an input's serializer, when it "
+                "repartitions or stores its records.",
             )
         if self._format is None:
             schema_id, schema = self._client.latest(self._subject)

@@ -13,6 +13,7 @@ from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
+from streamkeep.streams.engine.decimal_types import with_decimal_types
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.json_types import is_model
@@ -171,6 +172,8 @@ class Sink(Operator):
             batch = batch.with_keys(keys)
         encode, has_tombstones = self.step.value.encode, type(None) in set(map(type, batch.values))
         batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
+        if self.step.value.name == "json":
+            batch = with_decimal_types(batch, values)
         batch, _ = self.without_oversized(batch.with_values(values), list(batch.keys))
         if not batch.values:
             return
