@@ -47,6 +47,7 @@ async def connected(invocation: Invocation) -> AsyncIterator[Cluster]:
         )
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    client.loop.check()  # This loads gRPC, which must not use up a command's timeout.
     client.coordinators.no_listener_timeout_s = NO_LISTENER_TIMEOUT_S
     with showing_sdk_warnings(is_debug=invocation.debug):
         async with client:

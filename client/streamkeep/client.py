@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -62,7 +63,7 @@ class Client:
         self.rng = rng or random.SystemRandom()  # It has no state, so forked processes draw different ids.
         self.request_timeout_s = request_timeout_ms / 1_000
         addresses = parse_bootstrap(bootstrap)
-        self.loop = OwnLoop("client", _check_grpc if _uses_grpc(addresses, network) else None)
+        self.loop = OwnLoop("client", partial(_check_process, addresses) if network is None else None)
         network = _network_of(addresses, network, ClientSecurity(tls, credentials), client_id)
         self.connections = Connections(network, self.loop)
         self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng)
@@ -145,11 +146,16 @@ def _uses_grpc(addresses: Sequence[str], given: Network | None) -> bool:
     return given is None and not any(map(is_in_process, addresses))
 
 
-def _check_grpc() -> None:
-    """Refuse a process in which gRPC cannot work, before a background task would be the one to find out."""
-    from streamkeep_common.seams.real.network import GrpcNetwork
+def _check_process(addresses: Sequence[str]) -> None:
+    """Refuse a process that cannot connect, before a background task would be the one to find out."""
+    if _uses_grpc(addresses, None):
+        from streamkeep_common.seams.real.client_network import prepare_to_dial
 
-    GrpcNetwork.check_usable()
+        prepare_to_dial()
+    else:
+        from streamkeep_common.seams.memory.network import check_not_inherited
+
+        check_not_inherited(addresses)
 
 
 def _network_of(

@@ -55,12 +55,12 @@ class Connections:
 
     def __init__(self, network: Network, loop: OwnLoop) -> None:
         self._network = network
-        self._loop = loop
+        self.loop = loop
         self._channels: dict[tuple[str, Purpose], Channel] = {}
         self._closed = False
 
     def channel(self, address: str, purpose: Purpose) -> Channel:
-        self._loop.check()
+        self.loop.check()
         channel = self._channels.get((address, purpose))
         if self._closed:
             raise ClosedError("the client is closed")

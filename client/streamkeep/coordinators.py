@@ -149,6 +149,7 @@ class Coordinators:
             return await self.ask_one(address, method, request, timeout_s=timeout_s, check=check)
 
         if self._first_asked_s is None:
+            self._connections.loop.check()  # This loads gRPC, which must not use up the timeout.
             self._first_asked_s = self._clock.monotonic()
         search = Search(
             self._addresses,

@@ -177,8 +177,9 @@ def _before_fork() -> None:
 
 
 def _after_fork() -> None:
-    if sys.platform != "win32":
-        signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+    mask = vars(_forking).pop("mask", None)  # uWSGI may run only the child's hook.
+    if sys.platform != "win32" and mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _in_child() -> None:

@@ -10,7 +10,9 @@ from __future__ import annotations
 import logging
 import threading
 import traceback
-from _queue import SimpleQueue  # gevent replaces the one in `queue`, even if it leaves threads alone.
+from queue import SimpleQueue
+
+from streamkeep_common.platforms import queue_between_threads
 
 THREAD_NAME = "streamkeep-logging"
 _FLUSH_S = 1.0
@@ -21,7 +23,9 @@ class _Relay:
 
     def __init__(self, from_thread: threading.Thread) -> None:
         self.from_thread = from_thread
-        self._queue: SimpleQueue[tuple[ClientLogger, logging.LogRecord] | threading.Event] = SimpleQueue()
+        self._queue: SimpleQueue[tuple[ClientLogger, logging.LogRecord] | threading.Event] = (
+            queue_between_threads()
+        )
         threading.Thread(target=self._work, name=THREAD_NAME, daemon=True).start()
 
     def take(self, logger: ClientLogger, record: logging.LogRecord) -> None:
@@ -79,6 +83,13 @@ def relay_from(thread: threading.Thread) -> None:
     global _relay  # noqa: PLW0603 (process-wide state, like logging's own)
     _relay = _Relay(thread)
     get_logger("asyncio")  # asyncio logs on that thread too, such as lost connections
+
+
+def relay_library(package: str) -> None:
+    """Treat the loggers of an imported library, which logs on the SDK's thread, like the SDK's own."""
+    for name in list(logging.root.manager.loggerDict):
+        if name.partition(".")[0] == package:
+            get_logger(name)
 
 
 def flush() -> None:

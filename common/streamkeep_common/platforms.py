@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import errno
 import os
+import queue
 import sys
+from _queue import SimpleQueue
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, cast
 
 try:
     import fcntl
@@ -43,8 +46,21 @@ def at_fork(**hooks: Callable[[], object]) -> None:
         os.register_at_fork(**hooks)
 
 
-def require_real_threads() -> None:
-    """Raise RuntimeError if threads are greenlets, in which gRPC's poller would freeze the whole process."""
+def has_gevent_threads() -> bool:
+    """Return whether gevent has replaced threads with greenlets."""
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return is_patched is not None and bool(is_patched("threading"))
+
+
+def queue_between_threads() -> queue.SimpleQueue[Any]:
+    """Return a queue that suits this process's threads. gevent patches `queue` and `threading` separately."""
+    if has_gevent_threads():
+        return cast("queue.SimpleQueue[Any]", import_module("gevent.queue").Queue())
+    return SimpleQueue()
+
+
+def require_real_threads(what: str = "Streamkeep") -> None:
+    """Raise RuntimeError if threads are greenlets. `what` names the feature that cannot work with them."""
     for library, module, test, argument in (
         ("gevent", "gevent.monkey", "is_module_patched", "threading"),
         ("eventlet", "eventlet.patcher", "is_monkey_patched", "thread"),
@@ -52,7 +68,7 @@ def require_real_threads() -> None:
         is_patched = getattr(sys.modules.get(module), test, None)
         if is_patched is not None and is_patched(argument):
             raise RuntimeError(
-                f"Streamkeep needs real threads, but {library} has patched them in this process; use a "
+                f"{what} needs real threads, but {library} has patched them in this process; use a "
                 "threaded or an asyncio worker instead, such as `gunicorn -k gthread`"
             )
 

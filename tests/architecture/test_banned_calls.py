@@ -42,6 +42,7 @@ EDGES = (
     "common/streamkeep_common/server/",
     "common/streamkeep_local/",
     "client/streamkeep/testing/",
+    "client/streamkeep/blocking/child_exit.py",
     "client/streamkeep/blocking/portal.py",
     "client/streamkeep/connect/connectors/",
     "client/streamkeep/connect/workers/child.py",

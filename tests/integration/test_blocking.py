@@ -89,16 +89,19 @@ print(os.waitpid(child, 0)[1])
     assert start(program).communicate(timeout=60) == ("0\n", "")
 
 
-def test_a_forked_child_is_told_at_once_and_its_parent_goes_on(cluster: Cluster) -> None:
+def test_without_the_extra_a_forked_child_is_told_at_once_and_its_parent_goes_on(cluster: Cluster) -> None:
     topic = cluster.topic()
     program = """
+sys.modules['h2'] = None
 with Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
     consumer.assign([(topic, 0)])
     for number in range(8):
         pending = producer.send(topic, b"%d" % number)
         child = os.fork()
         if not child:
-            new = lambda: Consumer(bootstrap)
+            def new():
+                with Consumer(bootstrap) as own:
+                    own.partitions_for(topic)
             for call in (lambda: producer.send(topic, b"-"), producer.flush, lambda: next(consumer), new):
                 try:
                     call()

@@ -19,16 +19,16 @@ from streamkeep_common.security.login import login_with
 from streamkeep_common.security.secured_listener import SecuredListener
 from streamkeep_common.security.tls_network import TlsNetwork
 from tests.security.world import PASSWORD, World
-from tests.sim.contracts.worlds import TALK, run_in
+from tests.sim.contracts.worlds import TALK, Http2Network, run_in
 
 
 class _SecuredWorld:
-    def __init__(self, folder, record_streams):
+    def __init__(self, folder, record_streams, network):
         self.clock, self.workers = RealClock(), RealWorkers()
         self.server_network = self.client_network = self
         self._world = World(folder)
         tls = TlsContexts(self._world.trust, clock=RealClock())
-        self._network = TlsNetwork(RecordNetwork(GrpcNetwork(tls), streams=record_streams, tls=tls), tls)
+        self._network = TlsNetwork(RecordNetwork(network(tls), streams=record_streams, tls=tls), tls)
 
     def dial(self, address):
         return AuthenticatingChannel(self._network.dial(address), login_with(Password("alice", PASSWORD)))
@@ -40,10 +40,14 @@ class _SecuredWorld:
         return listener
 
 
-def _run(record_streams, scenario):
+def _run(record_streams, scenario, network=GrpcNetwork):
     with tempfile.TemporaryDirectory() as folder:
-        run_in(partial(_SecuredWorld, Path(folder), record_streams), scenario, uvloop.new_event_loop)
+        run_in(partial(_SecuredWorld, Path(folder), record_streams, network), scenario, uvloop.new_event_loop)
 
 
-_ALL = {"secured-grpc": partial(_run, []), "secured-records": partial(_run, [TALK])}
+_ALL = {
+    "secured-grpc": partial(_run, []),
+    "secured-http2": partial(_run, [], network=Http2Network),
+    "secured-records": partial(_run, [TALK]),
+}
 SECURED_WORLDS = _ALL if os.environ.get("SECURED") else {}

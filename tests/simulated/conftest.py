@@ -8,6 +8,7 @@ from tests.security.contract_worlds import SECURED_WORLDS
 from tests.sim.contracts.worlds import (
     RunScenario,
     run_in_memory,
+    run_on_http2,
     run_plainly,
     run_plainly_as_servers_do,
     run_really,
@@ -19,6 +20,7 @@ from tests.sim.contracts.worlds import (
 @pytest.fixture(
     params=[
         run_really,
+        run_on_http2,
         run_plainly,
         run_plainly_as_servers_do,
         run_with_records,
@@ -26,7 +28,7 @@ from tests.sim.contracts.worlds import (
         run_in_memory,
         *SECURED_WORLDS.values(),
     ],
-    ids=["real", "plain", "plain-uvloop", "records", "simulated", "in-memory", *SECURED_WORLDS],
+    ids=["real", "http2", "plain", "plain-uvloop", "records", "simulated", "in-memory", *SECURED_WORLDS],
 )
 def run(request: pytest.FixtureRequest) -> RunScenario:
     """Runs a scenario of a contract suite in one of the worlds."""

@@ -16,9 +16,11 @@ that loop and returns. Consumers receive records from it a batch at a time.
 
 Ctrl-C interrupts any wait immediately. Records that `send` has accepted are still delivered, when the `with`
 block ends or by `flush` or `close`. At exit, the interpreter waits one second for them and issues a
-ResourceWarning for each unclosed client. If a process forks after using this package, every call in the child
-raises RuntimeError, so start processes with the 'spawn' method. A client that was only constructed before the
-fork works after it. Under gevent's or eventlet's monkey patching, the first call raises RuntimeError.
+ResourceWarning for each unclosed client. A child process that ends in an orderly way waits up to 30 seconds.
+
+Forked children and gevent need the `fork` extra. A `Producer`, `Admin` or `Client` that a child inherits
+starts afresh there, without its parent's buffer, connections or producer id. A consumer or transactional
+producer that the parent has used raises RuntimeError, as does any client under eventlet.
 
 Inside a coroutine, these calls block the program's own event loop. Use `streamkeep` there instead.
 """

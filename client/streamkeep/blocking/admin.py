@@ -28,6 +28,7 @@ def _blocking(
 
     @wraps(method)
     def call(admin: Admin, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        admin._check_process()
         return admin._call(partial(method, admin._on_loop), *args, **kwargs)
 
     return call
@@ -51,8 +52,9 @@ class Admin(Handle):
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        self._on_loop = AsyncioAdmin(
-            on_loop(bootstrap),
+        self._bootstrap = bootstrap
+        self._create = partial(
+            AsyncioAdmin,
             request_timeout_ms=request_timeout_ms,
             tls=tls,
             credentials=credentials,
@@ -60,7 +62,14 @@ class Admin(Handle):
             clock=clock,
             rng=rng,
         )
-        super().__init__(self._on_loop)
+        self._open()
+
+    def _open(self) -> None:
+        self._on_loop = self._create(on_loop(self._bootstrap))
+        super().__init__(self._on_loop, self._bootstrap)
+
+    async def _start_afresh(self) -> None:
+        self._open()
 
     def close(self) -> None:
         """Close the connections, unless they belong to a shared client."""

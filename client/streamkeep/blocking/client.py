@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from functools import partial
 from typing import TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -44,7 +45,8 @@ class Client(Handle):
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        self._on_loop = LoopClient(
+        self._create = partial(
+            LoopClient,
             bootstrap,
             request_timeout_ms=request_timeout_ms,
             tls=tls,
@@ -54,7 +56,14 @@ class Client(Handle):
             clock=clock,
             rng=rng,
         )
+        self._open()
+
+    def _open(self) -> None:
+        self._on_loop = self._create()
         super().__init__(self._on_loop)
+
+    async def _start_afresh(self) -> None:
+        self._open()
 
     def close(self) -> None:
         """Close all connections. Calls that still use them fail with ClosedError or UnavailableError.
@@ -65,6 +74,7 @@ class Client(Handle):
         self, address: str, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float = BROKER_TIMEOUT_S
     ) -> R:
         """Make one call to one broker, without retries. Raises a StreamkeepError if the call itself fails."""
+        self._check_process()
         return self._call(self._on_loop.call_broker, address, method, request, timeout_s=timeout_s)
 
 
@@ -77,5 +87,6 @@ def on_loop(bootstrap: Bootstrap) -> str | Sequence[str] | LoopClient:
     """
     if not isinstance(bootstrap, Client):
         return bootstrap
+    bootstrap._check_process()
     bootstrap._taken().take()
     return bootstrap._on_loop

@@ -130,7 +130,7 @@ class Consumer(Handle, Generic[K, V]):
         """
         self._guard = ReadGuard()
         self._loops = LoopWatcher(has_group=bool(group))
-        super().__init__(self.member)
+        super().__init__(self.member, bootstrap)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -284,6 +284,8 @@ class Consumer(Handle, Generic[K, V]):
         return self._loops.iterator(self, sys._getframe(1))
 
     def __next__(self) -> Record[K, V]:
+        if not self._is_here[0]:  # saves a call
+            self._check_process()
         self._loops.outcome = _UNKNOWN
         handoff = self._handoff
         if not handoff.must_poll():
@@ -336,7 +338,7 @@ class Consumer(Handle, Generic[K, V]):
             while self._guard.read(partial(self._refill_from, arrivals)):
                 while (record := next(self._handoff.records, None)) is not None:
                     yield record
-                    if self._handoff.must_poll():
+                    if self._handoff.must_poll() or not self._is_here[0]:
                         break  # waiting for the next batch puts the unread records back
 
     # --- the steps of a read, which run under `ReadGuard` ---
@@ -385,6 +387,7 @@ class Consumer(Handle, Generic[K, V]):
         If Ctrl-C arrives after `step` has taken the batches, they are kept for the next read so that none is
         lost.
         """
+        self._check_process()
         taken: list[ConsumedBatch[K, V]] = []
         try:
             self._guard.read(lambda: taken.extend(step()))
@@ -423,7 +426,7 @@ class Consumer(Handle, Generic[K, V]):
 
     def _run_final_hooks(self) -> None:
         """Run the final rebalance hooks before leaving the group, while offsets can still be committed."""
-        if self.member.commits is None or PORTAL.lost:
+        if self.member.commits is None or self._is_out_of_reach:
             return
         has_failed = self._guard.has_failed() or self._guard.was_read_elsewhere()
         self._call(self._handoff.stop_processing, self._loops.outcome, has_failed=has_failed)
@@ -448,7 +451,7 @@ class Consumer(Handle, Generic[K, V]):
                 self._was_interrupted = True
             self._loops.outcome = Outcome.PROCESSED
         finally:
-            if not PORTAL.lost:
+            if not self._is_out_of_reach:
                 PORTAL.post(self._handoff.stop, batches)
 
     def _cross(self, work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -464,6 +467,7 @@ class Consumer(Handle, Generic[K, V]):
         """If Ctrl-C interrupted the last wait for records, return any batch that the wait fetched to the
         consumer's buffer, so that the consumer's position is accurate.
         """
+        self._check_process()
         if self._was_interrupted:
             self._settle()
 

@@ -1,13 +1,14 @@
 """The background thread and event loop that all blocking clients of a process share.
 
-This module starts the thread and handles forks and interpreter exit. It knows clients only as resources that
-can be closed.
+This module starts the thread, again in a forked child, and handles the process's exit. It knows clients only
+as resources that can be closed.
 """
 
 from __future__ import annotations
 
 import asyncio
 import atexit
+import os
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
@@ -15,9 +16,17 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
+from streamkeep.blocking.child_exit import ChildExit, is_child
+from streamkeep.blocking.latch import Latch
 from streamkeep.blocking.loop_call import call_on
 from streamkeep_common import client_log
-from streamkeep_common.platforms import at_fork, require_real_selectors, require_real_threads
+from streamkeep_common.forks import never_finalize, this_process
+from streamkeep_common.platforms import (
+    at_fork,
+    has_gevent_threads,
+    require_real_selectors,
+    require_real_threads,
+)
 from streamkeep_common.tasks import start_task
 
 T = TypeVar("T")
@@ -31,11 +40,16 @@ _STUCK_S = 5.0
 """At interpreter exit, an event loop that has not stopped after this long is assumed to be stuck in user
 code, and is abandoned.
 """
+_CHILD_EXIT_MS = 30_000
+"""How long a child process waits for pending deliveries when it ends. This outlasts a broker's failover."""
+_PAUSE_S = 1.0
+"""How long a fork waits for the loop to pause, and the loop for the fork."""
 
-_FORKED = (
-    "this process was forked after streamkeep.blocking had been used in its parent, and neither its thread "
-    "nor gRPC survives a fork, even if all clients are closed; start the process with the 'spawn' method, or "
-    "let the parent only construct clients"
+_logger = client_log.get_logger(__name__)
+
+_OTHER_THREAD = (
+    "under gevent, streamkeep.blocking can be called only from the greenlets of one thread, and so neither "
+    "from a pool of native threads nor by tables and SQL"
 )
 _ENDED = "the interpreter is shutting down: streamkeep.blocking can no longer be used"
 _ITSELF = "streamkeep.blocking was called from its own thread, where it would wait for itself"
@@ -48,10 +62,12 @@ _INTERRUPTING = (
 class LoopResource(Protocol):
     """An object that owns something on the background event loop, and must be closed at interpreter exit."""
 
-    def forget(self) -> None:
-        """Discard the resource's state in a child process after a fork. This must not wait for a lock,
-        because the thread that held the lock does not exist in the child.
-        """
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the resource was in use in a process from which this one was forked."""
+
+    async def deliver(self) -> None:
+        """Wait for the records that the resource has buffered. Runs on the background event loop."""
 
     def warn_unclosed(self) -> None:
         """Issue a ResourceWarning that the resource was not closed."""
@@ -60,23 +76,66 @@ class LoopResource(Protocol):
         """Close the resource at shutdown. Runs on the background event loop."""
 
 
+class _LoopThread:
+    """A running event loop and its thread, which is a greenlet under gevent."""
+
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(self) -> None:
+        self.is_here = this_process().flag
+        self.is_greenlet = has_gevent_threads()
+        if not self.is_greenlet:
+            require_real_threads()
+            require_real_selectors()
+        self.starter_id = threading.get_native_id()
+        self._failure: Exception | None = None
+        ready = Latch()
+        self.thread = threading.Thread(target=self._run, args=[ready], name=THREAD_NAME, daemon=True)
+        client_log.relay_from(self.thread)
+        self.thread.start()
+        ready.wait()
+        if self._failure is not None:
+            raise self._failure
+
+    def _run(self, ready: Latch) -> None:
+        # Creating a loop logs a message. On the starting thread, its handler could call the SDK again.
+        try:
+            self.loop = self._new_loop()
+        except Exception as error:
+            self._failure = error
+            return
+        finally:
+            ready.open()
+        _serve(self.loop)
+
+    def _new_loop(self) -> asyncio.AbstractEventLoop:
+        if not self.is_greenlet:
+            return asyncio.new_event_loop()
+        from streamkeep.blocking.gevent_loop import new_event_loop
+
+        return new_event_loop()
+
+
 class Portal:
     """Lets other threads run work on the SDK's background event loop. The loop's daemon thread starts on the
-    first call.
+    first call in each process.
     """
 
     def __init__(self) -> None:
         self.lost = ""
         """The reason why the loop can no longer be used, or empty while it can."""
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
-        self._starting = threading.Lock()
+        self._latest: _LoopThread | None = None
+        self._starting: dict[tuple[int, bool], threading.Lock] = {}
+        """A lock for each process and kind of thread: an inherited one may be held, or unknown to gevent."""
+        self._forking: dict[int, Latch] = {}
+        self._has_given_up = False
+        self._child_exit = ChildExit(self.deliver)
         self._resources: dict[LoopResource, None] = {}
         self._guards: dict[int, weakref.ref[threading.Condition]] = {}
 
     @property
     def has_started(self) -> bool:
-        return self._loop is not None
+        return self._own() is not None
 
     def call(self, work: Callable[[], Coroutine[Any, Any, T]], *, timeout_ms: int | None = None) -> T:
         """Run a coroutine function on the background event loop, wait for it and return its result. If the
@@ -93,8 +152,12 @@ class Portal:
         """Raise RuntimeError if called on the event loop's own thread, where a blocking call would deadlock.
         A consumer's serializers and most interceptor methods run on that thread.
         """
-        if self._thread is threading.current_thread():
+        if (own := self._own()) is None:
+            return
+        if own.thread is threading.current_thread():
             raise RuntimeError(_ITSELF)
+        if own.is_greenlet and own.starter_id != threading.get_native_id():
+            raise RuntimeError(_OTHER_THREAD)
 
     def guard(self, lock: threading.Condition) -> None:
         """Register a lock that the background event loop acquires, so that `check_holds_no_lock` can detect
@@ -109,6 +172,7 @@ class Portal:
 
         This happens when a signal handler interrupts a `send` and calls the SDK itself.
         """
+        self._own()  # A new thread may have the id of the one that holds an inherited lock.
         for guard in list(self._guards.values()):
             lock = guard()
             if lock is None:
@@ -123,7 +187,8 @@ class Portal:
         """Register a resource to be closed at interpreter exit. Registering it again has no effect."""
         if self.lost:
             raise RuntimeError(self.lost)
-        require_real_threads()
+        if (own := self._own()) is not None and not own.is_greenlet:
+            require_real_threads("A process that has used Streamkeep before the patch")
         self._resources[resource] = None
 
     def unregister(self, resource: LoopResource) -> None:
@@ -135,47 +200,75 @@ class Portal:
             raise RuntimeError(self.lost)
         if not from_anywhere:
             self.check_may_wait()
-        return self._loop or self._start()
+        return (self._own() or self._start()).loop
 
-    def _start(self) -> asyncio.AbstractEventLoop:
-        require_real_threads()
-        require_real_selectors()
-        with self._starting:
-            if self._loop is None:
-                loop = asyncio.new_event_loop()
-                thread = threading.Thread(target=_serve, args=[loop], name=THREAD_NAME, daemon=True)
-                thread.start()
-                client_log.relay_from(thread)
-                self._thread, self._loop = thread, loop
-        return self._loop
+    def _start(self) -> _LoopThread:
+        with self._starting.setdefault((os.getpid(), has_gevent_threads()), threading.Lock()):
+            if (own := self._own()) is None:
+                own = self._latest = _LoopThread()
+                self._child_exit.watch()
+        return own
 
     # --- fork and exit ---
 
-    def forget(self) -> None:
-        """Make all further blocking calls raise RuntimeError. Called in a child process after a fork, where
-        the event loop's thread does not exist.
+    def _own(self) -> _LoopThread | None:
+        """Return this process's loop, if it has started. One that was inherited is set aside."""
+        latest = self._latest
+        if latest is None or latest.is_here[0]:
+            return latest
+        self._latest, self._guards = None, {}
+        inherited = [each for each in list(self._resources) if each.is_inherited]
+        never_finalize(latest, inherited, asyncio.all_tasks(latest.loop))
+        # The loop never runs here. It could only report the parent's futures, as their copies are collected.
+        latest.loop.set_exception_handler(lambda _loop, _context: None)
+        for resource in inherited:
+            self.unregister(resource)
+        return None
+
+    def pause_for_fork(self) -> None:
+        """Hold the loop between two callbacks, so that the child inherits no lock from the middle of an
+        import or a TLS handshake.
         """
-        self._starting = threading.Lock()
-        if self._loop is None or self.lost:
+        own = self._own()
+        if self.lost or own is None or own.is_greenlet or own.thread is threading.current_thread():
             return
-        self.lost = _FORKED
-        # The loop never runs here. It could only report the parent's tasks, as their copies are collected.
-        self._loop.set_exception_handler(lambda _loop, _context: None)
-        for resource in self._resources:
-            resource.forget()
-        self._resources.clear()
+        paused = Latch()
+        forked = self._forking[threading.get_ident()] = Latch()
+        self.post(_pause, paused, forked)
+        paused.wait(_PAUSE_S)
+
+    def resume_after_fork(self) -> None:
+        forked = self._forking.pop(threading.get_ident(), None)
+        if self._own() is not None and forked is not None:
+            forked.open()
+
+    def deliver(self) -> None:
+        """Wait for the buffered records of a child process that is ending. Its clients stay usable."""
+        if self.lost or not self.has_started or self._has_given_up:
+            return
+        try:
+            self.call(partial(_deliver, list(self._resources)), timeout_ms=_CHILD_EXIT_MS)
+        except TimeoutError:
+            self._has_given_up = True
+            _logger.warning(
+                "records may be lost: the process is ending, and they were not acknowledged within %d ms",
+                _CHILD_EXIT_MS,
+            )
+        client_log.flush()
 
     def end(self) -> None:
-        """At interpreter exit, wait briefly for pending deliveries and stop the thread."""
-        if self.lost or self._loop is None or self._thread is None:
+        """At interpreter exit, wait for pending deliveries and stop the thread."""
+        if self.lost or (own := self._own()) is None:
             return
+        if is_child():
+            self.deliver()
         resources = list(self._resources)
         self._resources.clear()
         try:
             for resource in resources:
                 resource.warn_unclosed()
         finally:  # the first warning raises if warnings are errors
-            self._stop(self._loop, self._thread, resources)
+            self._stop(own.loop, own.thread, resources)
 
     def _stop(
         self, loop: asyncio.AbstractEventLoop, thread: threading.Thread, resources: list[LoopResource]
@@ -199,6 +292,16 @@ def _serve(loop: asyncio.AbstractEventLoop) -> None:
             return
 
 
+def _pause(paused: Latch, forked: Latch) -> None:
+    paused.open()
+    forked.wait(_PAUSE_S)
+
+
+async def _deliver(resources: list[LoopResource]) -> None:
+    for resource in resources:
+        await resource.deliver()
+
+
 async def _leave(resources: list[LoopResource]) -> None:
     """Shut down the background event loop's work: close `resources`, then cancel all other tasks."""
     leaving = [start_task(resource.leave()) for resource in resources]
@@ -215,7 +318,11 @@ PORTAL = Portal()
 """The background event loop that all blocking clients of this process share."""
 
 
-at_fork(after_in_child=PORTAL.forget)
+at_fork(
+    before=PORTAL.pause_for_fork,
+    after_in_parent=PORTAL.resume_after_fork,
+    after_in_child=PORTAL.resume_after_fork,
+)
 atexit.register(PORTAL.end)
 """The exit handler is registered at import, not on first use, so that the application's own exit handlers run
 before it.

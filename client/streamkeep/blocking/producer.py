@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, Unpack, overload
 
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.delivery import Deliveries, Delivery, delivery_of
-from streamkeep.blocking.handle import Handle
+from streamkeep.blocking.handle import Handle, inherited_error
 from streamkeep.blocking.pump import LoopProducer, Pump
 from streamkeep.blocking.staged_records import Columns, Row
 from streamkeep.blocking.staging import Staging
@@ -131,18 +131,33 @@ class Producer(Handle, Generic[K, V]):
         rng: random.Random | None = None,
     ) -> None:
         options = options_of(locals())
-        self._on_loop: LoopProducer = LoopProducer(
-            on_loop(bootstrap), network=network, clock=clock, rng=rng, **options
-        )
-        self._staging = Staging(
-            max(1, min(_STAGED_BYTES, buffer_bytes // _STAGED_PART)), is_paused=bool(transactional_id)
-        )
-        self._pump = Pump(self._on_loop, self._staging)
+        self._bootstrap = bootstrap
+        self._create = partial(LoopProducer, network=network, clock=clock, rng=rng, **options)
+        self._buffer_bytes = buffer_bytes
+        self._is_transactional = bool(transactional_id)
+        self._open()
         self._encoder = RecordEncoder(key_serializer, value_serializer)
         self._interceptors = checked_interceptors(interceptors)
         self._is_raw = key_serializer is BYTES and value_serializer is BYTES and not interceptors
         self._is_started = False
-        super().__init__(self._pump, on_fork=self._staging.forget)
+        super().__init__(self._pump, bootstrap, deliver=self._pump.deliver)
+
+    def _open(self) -> None:
+        self._on_loop: LoopProducer = self._create(on_loop(self._bootstrap))
+        staged_bytes = max(1, min(_STAGED_BYTES, self._buffer_bytes // _STAGED_PART))
+        self._staging = Staging(staged_bytes, is_paused=self._is_transactional)
+        self._pump = Pump(self._on_loop, self._staging)
+
+    async def _start_afresh(self) -> None:
+        if self._is_transactional and self._is_started:  # A new one would fence the parent's.
+            raise inherited_error("transactional Producer")
+        partitions = self._staging.partitions
+        self._open()
+        self._staging.partitions.update(partitions)  # `send_nowait` relies on them.
+        if self._is_started:
+            await self._pump.start()
+        super().__init__(self._pump, self._bootstrap, deliver=self._pump.deliver)
+        self._use()
 
     def __enter__(self) -> Self:
         try:
@@ -160,6 +175,7 @@ class Producer(Handle, Generic[K, V]):
 
     def start(self) -> None:
         """Start the producer, like `streamkeep.Producer.start`. Raises ClosedError after `close`."""
+        self._check_process()
         self._call(self._pump.start)
         if self._encoder.unprepared:
             self._call(self._encoder.prepare)
@@ -198,6 +214,8 @@ class Producer(Handle, Generic[K, V]):
         ClosedError; TypeError or ValueError for invalid arguments; and RecordEncodeError (a ValueError) if a
         serializer fails. In all these cases the record was not buffered.
         """
+        if not self._is_here[0]:  # saves a call
+            self._check_process()
         if headers is None and timestamp_ms is None and partition is None:
             if key is None and value.__class__ is _PLAIN and self._is_raw:  # saves a call
                 delivery = self._staging.add_plain(topic, value)  # type: ignore[arg-type]
@@ -242,6 +260,8 @@ class Producer(Handle, Generic[K, V]):
         That happens when the buffer is full, and when the topic has not been used yet: call `partitions_for`
         first.
         """
+        if not self._is_here[0]:  # saves a call
+            self._check_process()
         if headers is None and timestamp_ms is None and partition is None:
             delivery = self._add_fast(topic, value, key)
             if delivery is not None:
@@ -266,6 +286,7 @@ class Producer(Handle, Generic[K, V]):
         interrupts it, an unknown number of the records has been buffered. If any record is invalid, none is
         sent. A string, a mapping or a table such as a DataFrame raises TypeError.
         """
+        self._check_process()
         values, keys = as_column("values", values), as_column("keys", keys)
         headers, timestamps_ms = as_column("headers", headers), as_column("timestamps_ms", timestamps_ms)
         if self._interceptors:
@@ -300,7 +321,8 @@ class Producer(Handle, Generic[K, V]):
         try:
             yield transaction
         except BaseException as error:
-            self._call(self._pump.end_transaction, state, partial(state.leave, error), drop=True)
+            if not self._taken().is_inherited:
+                self._call(self._pump.end_transaction, state, partial(state.leave, error), drop=True)
             raise
         self._call(self._pump.end_transaction, state, partial(state.leave, None))
 
@@ -337,6 +359,7 @@ class Producer(Handle, Generic[K, V]):
 
     def metrics(self) -> ProducerMetrics:
         """Return a snapshot of the counters and buffer usage. Cheap enough to call every second."""
+        self._check_process()
         figures = self._on_loop.metrics()
         return replace(figures, buffer_used_bytes=figures.buffer_used_bytes + self._staging.used_bytes)
 
@@ -344,6 +367,7 @@ class Producer(Handle, Generic[K, V]):
         """Return whether a record of up to 64 KiB (less if the buffer is small) can be buffered now, without
         `send` waiting for space or `send_nowait` raising BufferFullError.
         """
+        self._check_process()
         return self._staging.has_room()
 
     # --- internals ---
@@ -423,6 +447,7 @@ class Producer(Handle, Generic[K, V]):
         return self.partitions_for(topic)
 
     def _check_started(self) -> None:
+        self._check_process()
         self._staging.check_open()
         if not self._is_started:
             raise RuntimeError("use the producer with 'with', or call its start() first")

@@ -75,6 +75,11 @@ class Pump:
         await (self.staging.mark() if behind is None else behind).wait_until_taken()
         await self.producer.flush()
 
+    async def deliver(self) -> None:
+        """Like `flush`, but do nothing unless the producer is running."""
+        if self._working is not None and not self.staging.is_closed:
+            await self.flush()
+
     async def begin_transaction(self, consumer: Member | TransactionJobs | None) -> TransactionState:
         """Begin a transaction, and let the application's threads queue records again.
 

@@ -119,7 +119,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         arguments["bootstrap"] = on_loop(bootstrap)
         self._on_loop: AsyncioQueueConsumer[K, V] = AsyncioQueueConsumer(**arguments)
         self._on_loop._member.job_type = Job
-        super().__init__(self._on_loop)
+        super().__init__(self._on_loop, bootstrap)
 
     def __enter__(self) -> Self:
         try:
@@ -183,6 +183,7 @@ class QueueConsumer(Handle, Generic[K, V]):
     def stop(self) -> None:
         """Take no more jobs, and let `run` return. Any thread or signal handler may call this."""
         self._on_loop._stop_cause.note_stop()
+        self._check_process()
         PORTAL.post(self._on_loop.stop)
 
     def close(self) -> None:

@@ -18,6 +18,7 @@ from streamkeep.producer.delivery import Deliveries, Delivery, Receipt, RecordMe
 from streamkeep.producer.interceptors import Passage
 from streamkeep.producer.producer import Producer
 from streamkeep_common.errors import StreamkeepError, UnknownPartitionError
+from streamkeep_common.forks import this_process
 from streamkeep_common.tasks import start_task
 
 Row: TypeAlias = tuple[bytes | None, bytes | None, HeadersArgument | None, int | None, int | None]
@@ -33,10 +34,11 @@ class StagedRecords:
     it.
     """
 
-    __slots__ = ("_wanted", "deliveries", "error", "passages", "strays", "taken", "topic")
+    __slots__ = ("_wanted", "deliveries", "error", "passages", "process", "strays", "taken", "topic")
 
     def __init__(self, topic: str, wanted: asyncio.Event) -> None:
         self.topic = topic
+        self.process = this_process()
         self.passages: list[tuple[int, Passage]] = []
         """For each record that went through interceptors: its index, and the object that notifies those
         interceptors of the send's result.
@@ -112,6 +114,8 @@ class StagedRecords:
         """Wait until the asyncio producer has taken these records from the queue, and has either accepted or
         rejected them.
         """
+        if not self.process.flag[0]:
+            raise RuntimeError("this process was forked after the send, whose outcome only its parent learns")
         if not self.taken.is_set():
             self._wanted.set()
             await self.taken.wait()

@@ -259,12 +259,3 @@ class Staging:
         waiting, self._waiting = self._waiting, []
         for change in waiting:
             change.open()
-
-    def forget(self) -> None:
-        """Discard the lock and the waiters that a forked child process has inherited, because the parent's
-        threads do not exist in the child.
-        """
-        self._lock = threading.RLock()
-        self._guard = threading.Condition(self._lock)
-        self._waiting = []
-        self._plain, self._rows = {}, {}

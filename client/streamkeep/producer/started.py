@@ -8,6 +8,8 @@ import asyncio
 from typing import Protocol
 from weakref import WeakKeyDictionary
 
+from streamkeep_common.forks import Process, this_process
+
 
 class Buffer(Protocol):
     """A part of a producer that holds records."""
@@ -15,11 +17,11 @@ class Buffer(Protocol):
     async def flush(self) -> None: ...
 
 
-_loops: WeakKeyDictionary[Buffer, asyncio.AbstractEventLoop] = WeakKeyDictionary()
+_loops: WeakKeyDictionary[Buffer, tuple[asyncio.AbstractEventLoop, Process]] = WeakKeyDictionary()
 
 
 def note_started(buffer: Buffer) -> None:
-    _loops[buffer] = asyncio.get_running_loop()
+    _loops[buffer] = asyncio.get_running_loop(), this_process()
 
 
 def note_closed(buffer: Buffer) -> None:
@@ -29,5 +31,7 @@ def note_closed(buffer: Buffer) -> None:
 async def flush_all() -> None:
     """Wait until every buffered record is acknowledged or has failed, each on its producer's event loop."""
     for reference in _loops.keyrefs():
-        if (buffer := reference()) is not None and (loop := _loops.get(buffer)) and loop.is_running():
-            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(buffer.flush(), loop))
+        if (buffer := reference()) is not None and (home := _loops.get(buffer)):
+            loop, process = home
+            if process.is_current and loop.is_running():
+                await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(buffer.flush(), loop))

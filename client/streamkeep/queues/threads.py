@@ -6,11 +6,13 @@ import asyncio
 import concurrent.futures
 import contextvars
 import threading
-from _queue import SimpleQueue  # gevent replaces the one in `queue`, even if it leaves threads alone.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from queue import SimpleQueue
 from typing import Any, TypeVar
+
+from streamkeep_common.platforms import queue_between_threads
 
 T = TypeVar("T")
 Handler = Callable[[Any], object]
@@ -31,7 +33,7 @@ class HandlerThread:
     async def run(self, function: Callable[[], T]) -> T:
         """Run `function` in the thread, with a copy of the current context, and return its result."""
         if self._calls is None:
-            self._calls = SimpleQueue()
+            self._calls = queue_between_threads()
             threading.Thread(
                 target=_serve, args=[self._calls], name="streamkeep-handler", daemon=True
             ).start()

@@ -46,7 +46,7 @@ class View(Handle, Mapping[K, V]):
         shared = on_loop(bootstrap)
         client = client_for(shared, tls, credentials)
         self._copy = TopicCopy(client, topic, self._key, owns_client=client is not shared)
-        super().__init__(self._copy, on_fork=self._copy.note_fork)
+        super().__init__(self._copy, bootstrap)
         try:
             self._call(self._copy.start, timeout_s)
         except BaseException:
@@ -82,5 +82,6 @@ class View(Handle, Mapping[K, V]):
         return {self._key.decode(key): self._value.read(data) for key, data in self._rows().copy().items()}
 
     def _rows(self) -> dict[bytes, bytes]:
+        self._check_process()
         self._copy.check()
         return self._copy.rows

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
 from streamkeep.blocking.loop_call import call_on
+from streamkeep_common.platforms import require_real_threads
 from streamkeep_common.tasks import cancel_and_wait
 
 P = ParamSpec("P")
@@ -47,6 +48,7 @@ class Background:
     def start(self) -> None:
         """Create the loop and start its thread."""
         assert self._loop is None, "the loop is already running"
+        require_real_threads("A test cluster")
         self._loop = self._make_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name=THREAD_NAME, daemon=True)
         self._thread.start()

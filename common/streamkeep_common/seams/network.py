@@ -30,6 +30,11 @@ R_contra = TypeVar("R_contra", bound=Message, contravariant=True)
 MESSAGE_BYTES: Final = 64
 """The bytes added to each message's size for flow control, so that empty messages count too."""
 
+KEEPALIVE_MS: Final = 10_000
+"""How long a gRPC connection may be idle before a keepalive ping is sent."""
+KEEPALIVE_TIMEOUT_MS: Final = 5_000
+CONNECT_TIMEOUT_MS: Final = 5_000
+
 Pieces = tuple[bytes, ...]
 """A serialized message kept in pieces, so that its large fields need not be copied."""
 

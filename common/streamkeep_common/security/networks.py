@@ -8,8 +8,8 @@ from typing import Final
 
 from streamkeep_common.record_network import RecordNetwork
 from streamkeep_common.seams import Network
+from streamkeep_common.seams.real.client_network import ClientNetwork
 from streamkeep_common.seams.real.clock import RealClock
-from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.files import Tls
 from streamkeep_common.security.authenticating import AuthenticatingChannel, NamedChannel
@@ -30,7 +30,7 @@ def client_network(tls: Tls | None, credentials: Credentials | None, client_id: 
     Raises OSError for unusable TLS files, and ImportError if password login needs a missing package.
     """
     contexts = None if tls is None else TlsContexts(tls, clock=RealClock())
-    network: Network = RecordNetwork(GrpcNetwork(contexts), tls=contexts)
+    network: Network = RecordNetwork(ClientNetwork(contexts), tls=contexts)
     if contexts is not None:
         network = TlsNetwork(network, contexts)
     if client_id:

@@ -104,6 +104,7 @@ def test_a_forked_child_cannot_add_to_its_parents_open_batch(cluster):
 UNDER_GEVENT = """
 from gevent import monkey; monkey.patch_all()
 import asyncio, sys
+sys.modules['h2'] = None
 import streamkeep
 from streamkeep import blocking
 from streamkeep.streams import App
@@ -123,7 +124,7 @@ for call in (blocking.Producer(bootstrap).start, lambda: asyncio.run(send()), la
 """
 
 
-def test_gevent_is_refused_by_name(cluster):
+def test_gevent_is_refused_by_name_without_the_extra(cluster):
     assert output_of(UNDER_GEVENT, cluster.bootstrap, cluster.topic()) == ["True"] * 3
 
 

@@ -12,6 +12,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.record_network import RecordNetwork
 from streamkeep_common.seams import Clock, Network, StreamMethod, Workers
+from streamkeep_common.seams.http2.channel import Http2Channel
 from streamkeep_common.seams.memory.network import MemoryNetwork
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.network import GrpcNetwork
@@ -43,6 +44,19 @@ class _RealWorld:
         self.workers: Workers = RealWorkers()
         self.server_network: Network = GrpcNetwork()
         self.client_network: Network = self.server_network
+
+
+class Http2Network(GrpcNetwork):
+    """The client of forked children, against grpcio's server."""
+
+    def dial(self, address: str) -> Http2Channel:
+        return Http2Channel(address, self._tls)
+
+
+class _Http2World(_RealWorld):
+    def __init__(self) -> None:
+        super().__init__()
+        self.client_network = Http2Network()
 
 
 class _PlainWorld:
@@ -81,6 +95,10 @@ class _SimulatedWorld:
 def run_really(scenario: Scenario) -> None:
     """Fails also if a task or callback died unseen."""
     run_in(_RealWorld, scenario)
+
+
+def run_on_http2(scenario: Scenario) -> None:
+    run_in(_Http2World, scenario)
 
 
 def run_plainly(scenario: Scenario) -> None:

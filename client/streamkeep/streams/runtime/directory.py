@@ -11,7 +11,7 @@ from threading import Event
 
 from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.runtime.deployment import Deployment
-from streamkeep.streams.runtime.worker import on_loop
+from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.seams.clock import Clock
 

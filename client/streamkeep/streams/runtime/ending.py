@@ -13,8 +13,9 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.runtime.deployment import Deployment
+from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.stopping import Stopping
-from streamkeep.streams.runtime.worker import Worker, on_loop
+from streamkeep.streams.runtime.worker import Worker
 from streamkeep.topic_partition import TopicPartition
 
 _GROUP_POLL_S = 0.2

@@ -57,7 +57,6 @@ class TopicCopy:
         self._topic = topic
         self._loader = Loader(client, self._apply)
         self._following: asyncio.Task[None] | None = None
-        self._is_forked = False
 
     async def start(self, timeout_s: float | None = None) -> None:
         """Load into `rows` all records committed before this call, then follow the topic in the
@@ -75,17 +74,8 @@ class TopicCopy:
             ) from None
         self._following = start_task(self._loader.follow(self._topic, self._latest.forget_deleted))
 
-    def note_fork(self) -> None:
-        """Mark this copy as inherited by a forked child process, where no background task updates `rows`."""
-        self._is_forked = True
-
     def check(self) -> None:
         """Raise the error that stopped the background updates, if there is one."""
-        if self._is_forked:
-            raise RuntimeError(
-                f"the view of topic '{self._topic}' was created before this process was forked, and is not "
-                "updated here; use the 'spawn' start method, or use Streamkeep only after the fork"
-            )
         if (following := self._following) is not None and following.done() and not following.cancelled():
             following.result()
 

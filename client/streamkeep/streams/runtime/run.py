@@ -21,14 +21,16 @@ from streamkeep.streams.runtime.directory import Directory
 from streamkeep.streams.runtime.ending import Ending
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.loading import TopicCopy
+from streamkeep.streams.runtime.loop_calls import on_loop, only_in_this_process
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
-from streamkeep.streams.runtime.worker import RestoreFailed, Worker, on_loop
+from streamkeep.streams.runtime.worker import RestoreFailed, Worker
 from streamkeep.streams.topology.graph import Graph
 from streamkeep_common import errors
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.platforms import require_real_threads
 from streamkeep_common.seams.real.disk import RealDisk
 
 _logger = get_logger(__name__)
@@ -76,7 +78,13 @@ class Run:
         self._warned_s = float("-inf")
 
     def run(self, was_signalled: Callable[[], bool], *, to_end: bool) -> None:
-        with ExitStack() as resources, closing(self._directory), closing(self._async_calls):
+        require_real_threads("Streams")
+        with (
+            only_in_this_process(),
+            ExitStack() as resources,
+            closing(self._directory),
+            closing(self._async_calls),
+        ):
             resources.callback(on_loop, self._client.close)
             try:
                 is_finished = self._run(resources, to_end=to_end)

@@ -11,7 +11,7 @@ from functools import partial
 from threading import Event
 from typing import Any, ParamSpec, TypeVar
 
-from streamkeep.blocking.portal import PORTAL
+from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
@@ -51,7 +51,7 @@ class Stopping:
         """Run a coroutine function on the SDK's background event loop, and return its result. It is cancelled
         once `check` raises.
         """
-        return PORTAL.call(partial(self._watch, partial(work, *args, **kwargs)))
+        return on_loop(self._watch, partial(work, *args, **kwargs))
 
     async def _watch(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         task = start_task(work())

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection, Coroutine, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import ExitStack
-from functools import partial
-from typing import Any, ParamSpec, TypeVar
 
-from streamkeep.blocking.portal import PORTAL
 from streamkeep.consumer.group.holdings import Kind, Notice
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.step import TIMED
@@ -19,6 +16,7 @@ from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.runtime.deletions import watch_inputs
 from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
 from streamkeep.streams.runtime.live_state import LiveState, Published
+from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.session import Session
@@ -26,9 +24,6 @@ from streamkeep.streams.runtime.stopping import Stopping
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownMemberError
 from streamkeep_common.tasks import cancel_and_wait, start_task
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _TURN_S = 0.05
 """The longest wait for records in a poll, and roughly the longest time spent processing between two polls."""
@@ -41,11 +36,6 @@ duration of the last one.
 
 Commits then take about a tenth of the total time.
 """
-
-
-def on_loop(work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run a coroutine function on the SDK's background event loop, and wait for its result."""
-    return PORTAL.call(partial(work, *args, **kwargs))
 
 
 class RestoreFailed(BaseException):

@@ -198,6 +198,13 @@ def _with_free_port(address: str) -> str:
     )
 
 
+def check_not_inherited(addresses: Sequence[str]) -> None:
+    """Raise RuntimeError if a server at one of the addresses runs in the parent of this process."""
+    for address in addresses:
+        if listener := _listeners.get(address):
+            _check_process(listener)
+
+
 def _check_process(listener: MemoryListener) -> None:
     if listener.process_id != os.getpid():
         raise RuntimeError(

@@ -11,10 +11,10 @@ from typing import ClassVar
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 # Disable the C core's fork handlers. grpc.aio has never worked with them, and they can crash any child with
-# SIGSEGV (grpc pull request 41455). Without them a child runs, and is rejected below only if it uses gRPC.
+# SIGSEGV (grpc pull request 41455). Without them a child runs, and its clients use `seams.http2`.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-from streamkeep_common.platforms import require_real_threads
+from streamkeep_common.platforms import has_gevent_threads, require_real_threads
 from streamkeep_common.seams.network import ByteHandler, Channel, Listener, Service
 from streamkeep_common.seams.real.grpc_poller import choose_poller, hide_poller_errors
 from streamkeep_common.seams.tcp.byte_streams import listen_for_bytes
@@ -24,6 +24,8 @@ from streamkeep_common.seams.tls.contexts import TlsContexts
 choose_poller()
 
 from streamkeep_common.seams.real.network_client import GrpcChannel  # noqa: E402 (imports grpc)
+
+_EXTRA = "clients work here with `pip install 'streamkeep[fork]'`"
 
 
 class GrpcNetwork:
@@ -61,6 +63,8 @@ class GrpcNetwork:
     def check_usable(cls) -> None:
         """Raise RuntimeError if gRPC cannot work in this process."""
         cls._check_process()
+        if has_gevent_threads():
+            raise RuntimeError(f"grpcio needs real threads, but gevent has patched them; {_EXTRA}")
         require_real_threads()
 
     def _begin_use(self) -> None:
@@ -71,7 +75,6 @@ class GrpcNetwork:
     def _check_process(cls) -> None:
         if cls._user_id not in (None, os.getpid()):
             raise RuntimeError(
-                "this process was forked after its parent had used a Streamkeep client, and gRPC does not "
-                "survive a fork, even if that client is closed; start it with the 'spawn' method, or let the "
-                "parent only construct clients"
+                "this process was forked after its parent had used a Streamkeep client, and grpcio does not "
+                f"survive a fork, even if that client is closed; {_EXTRA}"
             )

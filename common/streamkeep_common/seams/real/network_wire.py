@@ -8,13 +8,10 @@ import grpc
 import grpc.aio
 
 from streamkeep_common.limits import MAX_MESSAGE_BYTES
-from streamkeep_common.seams.network import Status
+from streamkeep_common.seams.network import CONNECT_TIMEOUT_MS, KEEPALIVE_MS, KEEPALIVE_TIMEOUT_MS, Status
 
 Options = tuple[tuple[str, int], ...]
 
-KEEPALIVE_MS: Final = 10_000
-"""How long a connection may be idle before a keepalive ping is sent."""
-KEEPALIVE_TIMEOUT_MS: Final = 5_000
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
 """A client that connects but sends nothing is disconnected after this long."""
 MAX_STREAMS_PER_CONNECTION: Final = 1_000
@@ -36,7 +33,7 @@ CLIENT_OPTIONS: Final[Options] = (
     ("grpc.initial_reconnect_backoff_ms", 50),
     # Despite its name, this is the timeout of one connection attempt, with its TLS handshake. If all clients
     # reconnect concurrently and give up before their turn, a server does nothing but abandoned handshakes.
-    ("grpc.min_reconnect_backoff_ms", 5_000),
+    ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_MS),
     ("grpc.max_reconnect_backoff_ms", 200),
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     # Otherwise two channels to one address share a connection, and with it flow control.

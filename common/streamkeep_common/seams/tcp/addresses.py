@@ -5,13 +5,18 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final
 
+from streamkeep_common.seams.running_time import RunningTimeout
+
 DEAD_AFTER_MS: Final = 10_000
 """How long sent data may remain unacknowledged before the peer is considered dead."""
+NEXT_ADDRESS_S: Final = 1.0
 BACKLOG: Final = 1_024
 """The listen backlog. It is large because all clients reconnect at the same time after a failover."""
 
@@ -58,17 +63,46 @@ def hang_up(connection: Any) -> None:
         same.shutdown(socket.SHUT_RDWR)
 
 
+async def connect(address: str, protocol: Callable[[], asyncio.BaseProtocol], step_s: float) -> None:
+    """Connect to the first address of host:port that answers. Raises OSError or ValueError.
+
+    `step_s` limits the lookup and the attempts. One that is not the last gives way after NEXT_ADDRESS_S.
+    """
+    host, _, port = address.rpartition(":")
+    async with RunningTimeout(step_s):
+        *others, last = await resolve(host.strip("[]"))
+    loop = asyncio.get_running_loop()
+    for each in others:
+        with suppress(OSError):  # includes TimeoutError
+            async with RunningTimeout(min(step_s, NEXT_ADDRESS_S)):
+                await loop.create_connection(protocol, each, int(port))
+            return
+    async with RunningTimeout(step_s):
+        await loop.create_connection(protocol, last, int(port))
+
+
 async def resolve(host: str) -> list[str]:
     """Resolve a host to its IP addresses. Raises OSError.
 
-    An IP address is returned without a lookup. A lookup needs a thread of asyncio's executor, which could
-    deadlock if all of those threads are waiting for this connection.
+    A lookup has a daemon thread of its own. asyncio's executor takes no work while a program delivers its
+    last records at exit, and all its threads may be waiting for this connection.
     """
-    try:
+    with suppress(ValueError):
         return [str(ip_address(host))]
-    except ValueError:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        return [str(sockaddr[0]) for *_, sockaddr in found]
+    found: Future[list[Any]] = Future()
+    found.set_running_or_notify_cancel()
+
+    def look_up() -> None:
+        try:
+            found.set_result(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+        except Exception as error:  # It is raised to the caller below.
+            found.set_exception(error)
+
+    try:
+        threading.Thread(target=look_up, name="streamkeep-lookup", daemon=True).start()
+    except RuntimeError:  # Python 3.12 starts no threads at exit.
+        look_up()
+    return [str(sockaddr[0]) for *_, sockaddr in await asyncio.wrap_future(found)]
 
 
 async def accept_on(

@@ -12,7 +12,7 @@ from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize_in_pieces
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
 from streamkeep_common.seams.running_time import RunningTimeout
-from streamkeep_common.seams.tcp.addresses import hang_up, resolve
+from streamkeep_common.seams.tcp.addresses import connect, hang_up
 from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
 from streamkeep_common.seams.tcp.stream import StreamEnd
 from streamkeep_common.seams.tls.contexts import TlsContexts
@@ -104,27 +104,12 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
 
     async def _connect(self) -> None:
         try:
-            await self._reach(self._endpoint.address)
+            await connect(self._endpoint.address, self._protocol, CONNECT_TIMEOUT_S)
             self._write(Kind.OPEN, self._opening)
             async with RunningTimeout(CONNECT_TIMEOUT_S):
                 await self._greeting.wait()
         except Exception as error:  # any error must reach the callers that wait for this stream
             self._lose(f"no connection to {self._endpoint.address}: {str(error) or type(error).__name__}")
-
-    async def _reach(self, address: str) -> None:
-        """Connect to the first address of the host that answers. Raises OSError or ValueError."""
-        host, _, port = address.rpartition(":")
-        async with RunningTimeout(CONNECT_TIMEOUT_S):
-            found = await resolve(host.strip("[]"))
-        for number, each in enumerate(found, start=1):
-            try:
-                async with RunningTimeout(CONNECT_TIMEOUT_S):
-                    await asyncio.get_running_loop().create_connection(self._protocol, each, int(port))
-            except OSError:  # includes TimeoutError
-                if number == len(found):
-                    raise
-            else:
-                return
 
     def _protocol(self) -> asyncio.BufferedProtocol:
         tls = self._endpoint.tls

@@ -177,8 +177,7 @@ def test_what_arrives_after_ctrl_c_has_struck_does_not_come_back_behind_a_seek(
 
         def strike(work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
             """The wait is left, and the loop hears of that too late."""
-            assert PORTAL._loop is not None
-            asyncio.run_coroutine_threadsafe(work(), PORTAL._loop)
+            asyncio.run_coroutine_threadsafe(work(), PORTAL._running())
             raise KeyboardInterrupt
 
         with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):

@@ -1,0 +1,53 @@
+"""Forks while a thread sends and reconnects, and prints how many records that thread has sent."""
+
+import faulthandler
+import multiprocessing
+import os
+import sys
+import threading
+
+from streamkeep.blocking import Producer
+from streamkeep.security import ClientSecurity
+from tests.acceptance.forks.app import TOPIC, producer
+
+
+def send_with_new_producer(value):
+    tls = ClientSecurity.from_environment(os.environ).tls
+    with Producer(os.environ["STREAMKEEP_BOOTSTRAP"], tls=tls) as own:
+        own.send(TOPIC, value)
+
+
+def keep_sending():
+    while not ended.wait(0.002):
+        value = b"parent %d" % len(sent)
+        sent.append(producer.send(TOPIC, value) if len(sent) % 100 else send_with_new_producer(value))
+
+
+def child(number):
+    faulthandler.dump_traceback_later(90, exit=True)
+    if number % 3:
+        producer.send(TOPIC, b"child %d" % number)
+    else:
+        send_with_new_producer(b"child %d" % number)
+
+
+def exit_code_of(number):
+    """Every fourth child ends by shutting its interpreter down, which collects what it has inherited."""
+    if number % 4:
+        process = multiprocessing.get_context("fork").Process(target=child, args=[number])
+        process.start()
+        process.join()
+        return process.exitcode
+    if not (pid := os.fork()):
+        sys.exit(child(number))
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+ended, sent = threading.Event(), []
+sender = threading.Thread(target=keep_sending, daemon=True)
+sender.start()
+for each in range(int(sys.argv[1])):
+    assert (code := exit_code_of(each)) == 0, f"child {each} ended with {code}"
+ended.set()
+sender.join()
+print(len(sent))

@@ -1,0 +1,20 @@
+"""Checks the records of `busy_parent.py` and its children."""
+
+import subprocess
+import sys
+
+from tests.acceptance.forks.servers import environment_of
+
+
+def judge_forks(cluster, forks):
+    topic = cluster.topic(partitions=1)
+    command = [sys.executable, "-Wignore::DeprecationWarning", "-m", f"{__package__}.busy_parent", str(forks)]
+    done = subprocess.run(
+        command, env=environment_of(cluster, topic), capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stderr) == (0, ""), done.stderr
+    sent = int(done.stdout)
+    expected = [b"child %d" % each for each in range(forks)] + [b"parent %d" % each for each in range(sent)]
+    stored = [each.value for each in cluster.records(topic) if not each.value.startswith(b"loaded")]
+    assert sorted(stored) == sorted(expected)
+    return f"{forks} children beside {sent} records of their parent: no hang, crash, loss or duplicate"
