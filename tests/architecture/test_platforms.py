@@ -10,6 +10,7 @@ NAMES = re.compile(r"epoll|eventfd|fdatasync|fsync|pidfd_\w+|posix_f\w+|RWF_\w+|
 TEXTS = re.compile(r"/proc(/\S*)?|/sys/\S*|unix-abstract:")
 
 PLATFORM_MODULES = {
+    "common/streamkeep_common/forks.py",
     "common/streamkeep_common/platforms.py",
     "common/streamkeep_common/seams/real/disk.py",
     "common/streamkeep_common/seams/real/tls_relay.py",

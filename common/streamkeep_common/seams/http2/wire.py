@@ -1,4 +1,4 @@
-"""How gRPC represents requests, messages and statuses in HTTP/2. This module performs no I/O."""
+"""How gRPC represents requests, messages and statuses in HTTP/2."""
 
 from __future__ import annotations
 
