@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -99,6 +99,10 @@ streams-differential: setup ## Generated topologies against Kafka Streams' Topol
 
 streams-foreign-keys: setup ## Flights joined to changing planes while a process is killed (FILE, PLANES)
 	$(BIN)/python -m tests.acceptance.streams.planes $(if $(FILE),"$(FILE)" $(if $(PLANES),"$(PLANES)"))
+
+# ONLY is any of gunicorn, gevent, gevent-preloaded, uwsgi, celery, multiprocessing and forks.
+forks: setup ## A producer under servers that fork, and 1,000 forks; needs Debian's uwsgi-plugin-python3 (ONLY, ROUNDS, FORKS)
+	$(BIN)/python -m tests.acceptance.forks $(if $(ONLY),--only $(ONLY)) --rounds $(or $(ROUNDS),5) --forks $(or $(FORKS),1000)
 
 newest-python: setup ## The tests of consumer loops on another Python; needs micromamba (VERSION, SEEDS)
 	tests/acceptance/newest_python.sh $(or $(VERSION),3.14) $(or $(SEEDS),20)

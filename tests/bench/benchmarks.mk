@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-lockstep bench-flushes bench-mirror bench-scale bench-gateway bench-registry bench-tier
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-lockstep bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -71,6 +71,9 @@ bench-console: setup ## The console's response times and memory with 1,000 topic
 
 bench-registry: setup ## The schema registry's lookups, memory and start beside Apicurio; needs java and mvn (SCHEMAS)
 	$(BIN)/python -m tests.bench.registry $(if $(SCHEMAS),--schemas $(SCHEMAS))
+
+bench-forks: setup ## A forked child's rate beside its parent's (ROUNDS)
+	$(BIN)/python -m tests.bench.forks $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-gateway: setup ## The gateway's CPU time and latency beside the SDK's, and its memory (ROUNDS, STREAMS)
 	$(BIN)/python -m tests.bench.gateway $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(STREAMS),--streams $(STREAMS))

@@ -22,6 +22,7 @@ SIZES = {
     "bench.console": ("", {"TOPICS": 100, "GROUPS": 10, "ROUNDS": 1}),
     "bench.fleet": ("--rates 100 --seconds 1 --peers none", {"WARM_S": 1}),
     "bench.flushes": ("--requests 10 --peers none", {"SIZES": (1, 4)}),
+    "bench.forks": ("--rounds 1 --records 2000", {}),
     "bench.gateway": ("--rounds 1 --batches 2 --streams 4", {"LONE_RECORDS": 10, "BACKLOG_MIB": 1}),
     "bench.groups": (
         "--without-kafka",
