@@ -18,7 +18,7 @@ from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
 from streamkeep_common.settings.topic import COMPACT, TIER_SETTINGS
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, DeletionHold
+from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY, TOPIC_MIRROR, TOPIC_PROMOTING, DeletionHold
 from streamkeep_proto.v1.mirror_state_pb2 import StoredStatus, StoredTopicStatus
 from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC
 
@@ -222,15 +222,17 @@ def setting_changes(source: SourceTopic, mirror: TopicInfo) -> tuple[dict[str, s
 
 def has_lost_settings(source: SourceTopic, mirror: TopicInfo) -> bool:
     """Return whether the source was rebuilt, and only its mirror still has the topic's settings."""
+    if (source.hold.cause or mirror.deletion_hold.cause) == HOLD_RECOVERY:
+        return False  # A recovered topic that is told to keep everything only looks like a rebuilt one.
     theirs, ours = {**BUILT_IN, **source.settings}, _copied(settings_in(mirror))
     return source.is_rebuilt and any(theirs.get(name, value) != value for name, value in ours.items())
 
 
 def hold_change(source: SourceTopic, mirror: TopicInfo) -> DeletionHold | None:
     """Return the hold on deletion that the mirror must get, which is empty to end one, or else None. A mirror
-    that keeps the settings which its source has lost also keeps the hold that goes with them.
+    that keeps the settings which its source has lost also keeps a restore's hold, which has its limits.
     """
-    keeps_own = mirror.deletion_hold.cause and has_lost_settings(source, mirror)
+    keeps_own = mirror.deletion_hold.HasField("retention") and has_lost_settings(source, mirror)
     return None if keeps_own or source.hold == mirror.deletion_hold else source.hold
 
 

@@ -5,8 +5,9 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.backups.world import with_a_bucket
+from tests.sim.recovery.copies import take_copy
 from tests.sim.regions import in_two_regions
-from tests.simulated.cluster.test_lost_metadata import lose_metadata, rebuilt
+from tests.simulated.cluster.test_lost_metadata import lose_metadata, rebuilt, recovered
 from tests.simulated.mirror_operations.scenes import disaster, fail_over, mirrored, said
 
 FOLLOWS_S = 8
@@ -43,6 +44,17 @@ async def test_a_hold_reaches_an_existing_mirror(regions):
     await lose_metadata(regions.east.cluster, rebuilt)
     await regions.sleep(FOLLOWS_S)
     assert (await regions.west.admin.describe_topic("t")).deletion_hold.cause
+
+
+@in_two_regions
+async def test_a_recovered_source_that_is_told_to_keep_everything_is_not_taken_for_rebuilt(regions):
+    config, _ = await mirrored(regions)
+    await lose_metadata(regions.east.cluster, recovered, take_copy(regions.east.cluster.coordinators[1]))
+    await regions.sleep(FOLLOWS_S)
+    await apply_retention(regions.east.client, ["t"], keep=True)
+    await regions.sleep(FOLLOWS_S)
+    assert (await regions.west.admin.describe_topic_settings("t"))["retention_ms"].value == "-1"
+    assert said(await regions.west.admin.describe_mirror(config.name)) == []
 
 
 def test_a_destination_that_cannot_keep_a_hold_is_named(monkeypatch):

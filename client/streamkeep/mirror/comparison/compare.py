@@ -140,7 +140,8 @@ def _of_settings(plan: TopicPlan) -> Iterator[Finding]:
         yield codes.SOURCE_REBUILT(topic=name)
     ours, (changed, unset) = planning.settings_in(mirror), planning.setting_changes(source, mirror)
     for setting, value in (changed | dict.fromkeys(unset, "its default")).items():
-        yield codes.SETTING_DIFFERS(topic=name, item=setting, theirs=value, ours=ours.get(setting))
+        if value != ours.get(setting):
+            yield codes.SETTING_DIFFERS(topic=name, item=setting, theirs=value, ours=ours.get(setting))
     yield from (codes.SETTING_UNMAPPED(topic=name, item=each) for each in source.unmapped_settings)
     if source.settings.get("tier") == "on" and not planning.is_tiered(mirror):
         yield codes.TIER_ENDS(topic=name)
