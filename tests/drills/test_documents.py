@@ -9,8 +9,11 @@ from tests.support.documents import PAGES, ROOT
 NEED_NO_DRILL = {
     (RUNBOOK, "Starting and stopping"): "creates a cluster",
     (RUNBOOK, '"journal is damaged" when a broker starts after a crash'): "test_damaged_journal.py runs it",
-    (RUNBOOK, "A partition has no leader and no `ELR`, and waits for brokers"): "accepts a loss of records",
-    (RUNBOOK, "All brokers of a partition are gone for good"): "has no records left to recover",
+    (RUNBOOK, "Taking topics from a mirror"): "test_taking_topics_back.py runs it",
+    (
+        RUNBOOK,
+        "Losing all replicas of a partition",
+    ): "refers to the mirror and the backup, or accepts the loss",
     (RUNBOOK, "A reassignment does not finish"): "only cancels a move",
     (RUNBOOK, "Leaders are unevenly distributed"): "moves only leadership",
     (RUNBOOK, '"belongs to no cluster yet"'): "refers to creating a cluster or replacing a machine",

@@ -45,7 +45,7 @@ PROCEDURES = {
         ("setting",),
     ),
     "rebuild": Procedure(directories.rebuild, {RUNBOOK: ["Losing all coordinators"]}, USUAL),
-    "replace-disk": Procedure(servers.replace_a_disk, {RUNBOOK: ["Backing up"]}, USUAL),
+    "replace-disk": Procedure(servers.replace_a_disk, {RUNBOOK: ["Replacing a disk"]}, USUAL),
     "replace-coordinator": Procedure(
         servers.replace_a_coordinator, {RUNBOOK: ["Replacing a machine"]}, USUAL
     ),
