@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 import streamkeep
-from tests.drills import walks
+from tests.drills import setups, walks
 from tests.drills.drill import Drill
 from tests.drills.manual import Manual
 from tests.drills.procedures import MISTAKES
@@ -30,7 +30,7 @@ def parse():
     parser.add_argument("--part", default="1/1", help="a share of the walks, such as 2/8")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--brokers", type=int, choices=range(1, 6), help="instead of the seed's choice")
-    parser.add_argument("--list", action="store_true", help="only print the walks")
+    parser.add_argument("--list", action="store_true", help="only print the walks and their set-ups")
     options = parser.parse_args()
     try:
         if options.steps:
@@ -57,6 +57,7 @@ def passes(walk, manual, brokers):
     for step, text in drill.failures:
         print(f"  in {step}:\n{textwrap.indent(text.strip(), '    ')}", flush=True)
     if drill.failures:
+        print(f"  The set-up: {drill.setup}")
         print(f"  The transcript, logs and data are in {home}", flush=True)
     else:
         shutil.rmtree(home)
@@ -66,7 +67,7 @@ def passes(walk, manual, brokers):
 def main():
     options, chosen = parse()
     if options.list:
-        print(*chosen, sep="\n")
+        print(*(f"{walk}  # {setups.choose(walk.seed)}" for walk in chosen), sep="\n")
         return 0
     logging.disable(logging.WARNING)  # The clients complain of every accident.
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -7,49 +7,56 @@ from collections import defaultdict
 
 from streamkeep_local.certificates import LOOPBACK, Authority
 from tests.bench.peers.release import unpack_release
-from tests.drills import oracle
+from tests.drills import oracle, routines, setups
+from tests.drills.ledger import CONFIGURATION, DURABILITY, REGISTRY
 from tests.drills.manual import BACKUP, TIERING
 from tests.drills.mistakes import MIDWAY
 from tests.drills.operating import Operator
 from tests.drills.procedures import PROCEDURES
 from tests.drills.programs import PATIENCE_S, DrillError, now_ms
-from tests.drills.shop import ACCESS, DEFAULT, TOPICS, Shop
-from tests.drills.sites import tls_files
+from tests.drills.shop import ACCESS, DEFAULT, QUOTAS, TOPICS, Shop
+from tests.drills.sites import broker_names, tls_files
+from tests.drills.till import RECEIPT_RETENTION_MS
 from tests.drills.viewer import Viewer
 from tests.drills.walks import FIRST
 
-CONFIGURATION = ("setting", "partitions", "acl")
-
 
 class Drill:
-    """`failures` has the step and the text of each difference. The walk goes on only after one in the
-    configuration, which the operator can set again."""
+    """`failures` has the step and the text of each difference. The walk goes on only after a missing
+    warning, or a difference that the operator can correct."""
 
     def __init__(self, walk, home, manual, brokers=None):
         self.walk, self.manual = walk, manual
         self.rng = random.Random(walk.seed)
         self.failures = []
         self.mistakes = ()
+        self.has_hold = False
+        """Whether no record may expire until the operator applies the retention again."""
         self._step = "opening"
         self._began_s = time.perf_counter()
-        drawn = self.rng.choice((1, 1, 1, 2))  # Several procedures add a broker.
+        self.setup = setups.choose(walk.seed)
+        if brokers:
+            self.setup = self.setup._replace(brokers=brokers)
         flags = {"default-tier": "on"} if "`default_tier`" in manual.page(BACKUP) else {}
-        self.shop = Shop(home, self.rng, brokers or drawn, flags)
+        self.shop = Shop(home, self.rng, self.setup, flags)
         self.ledger = self.shop.ledger
-        self.operator = Operator(self.shop, manual, self.rng, self.log)
+        self.operator = Operator(self.shop, manual, self.rng, self.log, setups.SELECTIONS[self.setup.link])
         self._viewer = Viewer(self.shop, self.log)
 
     def run(self):
         try:
             self._open()
             self._check()
+            self._discard_dead_letters()
             for number, step in enumerate(self.walk.steps, 1):
                 self._step, self.mistakes = f"step {number}, {step}", step.mistakes
                 self.log(f"=== {self._step}")
                 self.operator.answers = []
                 self.operator.is_interrupted = "interrupted" in step.mistakes
                 PROCEDURES[step.procedure].run(self)
-                self._check()
+                self._check(with_apply=self.setup.topic_apply)
+                if self.setup.mirror_drill:
+                    routines.rehearse(self)
         except Exception as error:  # The other walks go on.
             text = str(error) if isinstance(error, DrillError) else traceback.format_exc()
             self.log("=== failed", text)
@@ -70,6 +77,13 @@ class Drill:
         words = self.manual.command(TIERING, "tier enable", {"s3://archive/prod": site.bucket.as_uri()})
         self.operator.run(*words, site=site)
 
+    def found_another_cluster(self, site):
+        """Start a standby, or the replacement of a lost cluster."""
+        site.brokers = broker_names(self.setup.standby_brokers)
+        self.found_cluster(site)
+        if self.setup.second_registry:
+            self.shop.use_another_registry(site)
+
     def trade(self):
         self.shop.till.trade(self.shop.live)
 
@@ -88,13 +102,18 @@ class Drill:
         self.ledger.roll_back(mark, self.shop.handled("begun"), topic)
 
     def carry_on(self):
-        """Life between a safeguard and the accident: mistakes, a new schema, and a day that is worked off."""
+        """Life between a safeguard and the accident: mistakes, new schemas, and a day that is worked off."""
         for name in self.mistakes:
             if name in MIDWAY:
                 MIDWAY[name](self)
         self.shop.start_registry().wait_until_ready()
         self.shop.till.evolve(use=False)
+        self.shop.till.draft()
+        retention_ms = RECEIPT_RETENTION_MS * (2 if self.setup.longer_retention else 1)
+        self._keep_receipts(retention_ms)
         self.trade()
+        today = [each for each in self.ledger.of("receipts") if each.day == self.shop.till.day]
+        self.ledger.retain(today, retention_ms)
         self.operator.catch_up()
         self._follow_cursors()
         self.leave_clients()
@@ -109,6 +128,11 @@ class Drill:
         if differences := list(differences):
             raise DrillError(self._with_status(differences))
 
+    def note(self, differences):
+        """Fail the walk if there are differences, but go on."""
+        if differences := list(differences):
+            self.failures.append((self._step, self._with_status(differences)))
+
     def compare_configuration(self, found, told=()):
         """End the walk if a configuration differs from the ledger's."""
         self.require(oracle.facts(self.ledger, found, told, CONFIGURATION))
@@ -119,6 +143,7 @@ class Drill:
 
     def _open(self):
         shop, operator = self.shop, self.operator
+        self.log(f"=== {self.setup}")
         authority = Authority(shop.home / "tls")
         for name in ("coordinator", "broker", "admin", "shop", "registry"):
             authority.issue(name, names=LOOPBACK)
@@ -127,13 +152,15 @@ class Drill:
             operator.ask("context", "add", site.name, site.bootstrap, *files)
         if self.walk.steps[0].procedure == FIRST:
             shop.live.variables = unpack_release(shop.home)
-        for site in (shop.live, shop.standby):
-            self.found_cluster(site)
+        self.found_cluster(shop.live)
+        self.found_another_cluster(shop.standby)
         if operator.help("cluster", "defaults") and not shop.live.variables:
             operator.run("cluster", "defaults", "--set", DEFAULT)
         with shop.live.connect() as admin:
             for name, settings in TOPICS.items():
                 admin.create_topic(name, partitions=1 if name == "receipts" else 2, settings=settings)
+            for quota in QUOTAS:
+                admin.set_quota(quota)
         for rule in ACCESS:
             operator.run("acl", "add", *rule.split())
         self.ledger.facts |= shop.configuration()
@@ -141,31 +168,57 @@ class Drill:
         shop.till.register_all()
         self.trade()
 
-    def _check(self):
+    def _discard_dead_letters(self):
+        with self.shop.live.connect() as admin:
+            self.expect(admin.discard_dead_letters("shipping"), "the queue has no dead letter to discard")
+        self.ledger.facts |= self.shop.discards()
+
+    def _keep_receipts(self, retention_ms):
+        fact = ("setting", "receipts", "retention_ms")
+        if self.ledger.facts[fact] != str(retention_ms):
+            self.operator.run("topic", "alter", "receipts", "--set", f"retention_ms={retention_ms}")
+            self.ledger.facts[fact] = str(retention_ms)
+
+    def _check(self, *, with_apply=False):
         """Look before the operator repairs anything, and again when the applications have caught up."""
         shop, operator = self.shop, self.operator
         operator.await_health()
         found = shop.configuration()
-        if differences := list(oracle.facts(self.ledger, found, operator.told, CONFIGURATION)):
-            self.failures.append((self._step, self._with_status(differences)))
+        self.note(oracle.facts(self.ledger, found, operator.told, CONFIGURATION))
+        self.ledger.accept(found, DURABILITY)
         # A topic that was tiered on a backup's advice stays tiered.
         self.ledger.facts |= {fact: "on" for fact in found if fact[2:] == ("tier",) and found[fact] == "on"}
         self.require(self._differences_in_records())
         self._configure(found, with_retention=False)
+        if with_apply:
+            routines.apply_topics(self)
         self._compare_schemas()
         shop.till.evolve(use=True)
         self.trade()
         operator.catch_up()
+        discards = shop.discards()
+        self.note(oracle.facts(self.ledger, discards, operator.told, ("discarded",)))
+        self.ledger.facts |= discards
         self.require([*self._differences_in_records(), *self._differences_in_results()])
         self._follow_cursors()
         shop.stop_registry()  # One that has run through the procedure answers from its memory.
         self._compare_schemas()
         self._apply_retention()
+        self.has_hold = False
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
+        self._check_the_standby()
+        self.log("=== checked")
+
+    def _check_the_standby(self):
+        shop, operator = self.shop, self.operator
+        operator.set_quotas(shop.standby)
         operator.protect()
         self.require(oracle.records(self.ledger, shop.records(shop.standby), now_ms(), is_mirror=True))
-        self.log("=== checked")
+        if operator.selection.lacks:
+            with shop.standby.connect() as admin:
+                mirrors = [each.name for each in admin.list_topics() if each.link]
+            self.require(oracle.left_out("mirror run", operator.selection.lacks, mirrors))
 
     def _follow_cursors(self):
         if self.operator.help("gateway", "proto"):
@@ -173,18 +226,24 @@ class Drill:
 
     def _compare_schemas(self):
         self.shop.start_registry().wait_until_ready()
-        self.require(oracle.facts(self.ledger, self.shop.schemas(), (), ("schema",)))
+        self.require(oracle.facts(self.ledger, self.shop.schemas(), (), REGISTRY))
 
     def _apply_retention(self):
-        """The command that a restore has printed must bring back the settings that it suspended."""
-        suspended = [each for each in self.operator.told if "apply-retention" in each]
-        if self.operator.follow("\n".join(suspended)):
+        """The commands that a procedure has printed must end its hold, and bring back suspended settings."""
+        advice, followed = "\n".join(each for each in self.operator.told if "apply-retention" in each), []
+        while advice and "apply-retention" in str(self.operator.ask("cluster", "health").json):
+            self.expect(self.operator.follow(advice, followed=followed), "no advice ends the hold")
+        if followed:
             self.compare_configuration(self.shop.configuration())
         self._configure(self.shop.configuration(), with_retention=True)
+        self._keep_receipts(RECEIPT_RETENTION_MS)
+        self.ledger.retain(self.ledger.of("receipts"), RECEIPT_RETENTION_MS)
 
     def _differences_in_records(self):
         found = self.shop.records(self.shop.live)
         self.ledger.decide(found)
+        if self.has_hold:
+            self.ledger.held |= {each.id for each in found}
         return [*oracle.records(self.ledger, found, now_ms()), *oracle.transactions(self.ledger)]
 
     def _differences_in_results(self):
@@ -196,6 +255,16 @@ class Drill:
 
     def _configure(self, found, *, with_retention):
         """Set the ledger's configuration again. Restored records stay until retention returns."""
+        self._configure_topics(found, with_retention=with_retention)
+        self.operator.set_quotas(self.shop.live)
+        wanted, granted = ({fact[1] for fact in it if fact[0] == "acl"} for it in (self.ledger.facts, found))
+        with self.shop.live.connect() as admin:
+            if wanted - granted:
+                admin.add_acls(wanted - granted)
+            if granted - wanted:
+                admin.remove_acls(granted - wanted)
+
+    def _configure_topics(self, found, *, with_retention):
         settings = defaultdict(dict)
         with self.shop.live.connect() as admin:
             for fact, value in self.ledger.facts.items():
@@ -208,13 +277,6 @@ class Drill:
             for topic, values in settings.items():
                 self.log(f"setting {values} in {topic}")
                 admin.alter_topic_settings(topic, set=values)
-            wanted, granted = (
-                {fact[1] for fact in each if fact[0] == "acl"} for each in (self.ledger.facts, found)
-            )
-            if wanted - granted:
-                admin.add_acls(wanted - granted)
-            if granted - wanted:
-                admin.remove_acls(granted - wanted)
 
     def _with_status(self, differences):
         answer = self.operator.ask("cluster", "health")

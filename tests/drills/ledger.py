@@ -6,6 +6,9 @@ from enum import Enum
 
 ANYTHING = object()
 """Among a fact's alternatives: it may have any value, or none."""
+DURABILITY = ("replicas", "min_insync_replicas")
+CONFIGURATION = ("setting", "partitions", "acl", "quota", *DURABILITY)
+REGISTRY = ("schema", "version", "level")
 
 
 class Fate(Enum):
@@ -51,9 +54,13 @@ class Mark:
 
 
 class Ledger:
-    """`facts` maps ("setting", TOPIC, NAME), ("partitions", TOPIC), ("acl", RULE) and ("schema", ID) to their
-    values. `repeats` counts how often an application may handle an order again, by (APPLICATION, ID), and
-    `owed` how often it must have handled it, where that is more than once."""
+    """`facts` maps these to their values: ("setting", TOPIC, NAME); "partitions", "discarded" or a kind of
+    DURABILITY with a TOPIC; ("acl", RULE) and ("quota", QUOTA); ("schema", ID), ("version", SUBJECT, ID) and
+    ("level", SUBJECT).
+
+    `repeats` counts how often an application may handle an order again, by (APPLICATION, ID), and `owed` how
+    often it must have handled it, where that is more than once.
+    """
 
     def __init__(self):
         self.entries = {}
@@ -95,10 +102,18 @@ class Ledger:
                 self.alternatives[fact].add(mark.facts.get(fact))
 
     def forget_configuration(self, fallbacks):
-        """Rules and settings may be lost. One that `fallbacks` names may take only that value."""
+        """Rules, quotas and settings may be lost. One that `fallbacks` names may take only that value."""
         for fact in self.facts:
-            if fact[0] in ("setting", "acl"):
+            if fact[0] in ("setting", "acl", "quota", "min_insync_replicas"):
                 self.alternatives[fact].add(fallbacks.get(fact[-1], ANYTHING))
+
+    def accept(self, found, kinds):
+        """From now on, expect the values that were found for facts of these kinds."""
+        self.facts |= {fact: value for fact, value in found.items() if fact[0] in kinds}
+
+    def retain(self, entries, retention_ms):
+        for each in entries:
+            self.change([each], expires_ms=each.timestamp_ms + retention_ms)
 
     def delete(self, topic):
         self.change(self._present(self.of(topic)), fate=Fate.LOST, lingers=True)
@@ -132,9 +147,9 @@ class Ledger:
                 self.change([each], position=found[each.id].position)
 
     def close_case(self):
-        """The operator has set everything again. Only a lost schema stays lost."""
+        """The operator has set everything again. Only what the registry has lost stays lost."""
         self.held = set()
-        for fact in [each for each in self.alternatives if each[0] != "schema"]:
+        for fact in [each for each in self.alternatives if each[0] not in REGISTRY]:
             del self.alternatives[fact]
 
     @staticmethod

@@ -7,7 +7,7 @@ before a switchover.
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from streamkeep import Acl
+from streamkeep import Acl, Quota
 from tests.drills.programs import PATIENCE_S, DrillError
 from tests.drills.shop import TOPICS
 from tests.drills.sites import kafka_options
@@ -29,7 +29,7 @@ def add_a_partition(drill, topic="orders"):
 
 
 def change_a_setting(drill):
-    """Through Kafka's protocol. A new clerk also gets the old one's place in the ACLs."""
+    """Through Kafka's protocol. A new clerk also gets the old one's place in the ACLs, and a quota."""
     topic, value = drill.rng.choice(list(TOPICS)), str(drill.rng.randrange(10**8, 10**9))
     change = ConfigEntry("segment.ms", value, incremental_operation=AlterConfigOpType.SET)
     admin = AdminClient(kafka_options(drill.shop.home, "admin", drill.shop.live.kafka_bootstrap))
@@ -45,6 +45,9 @@ def change_a_setting(drill):
             del drill.ledger.facts["acl", each]
         for each in admin.add_acls([Acl(f"User:clerk-{value}", "read", "topic", topic)]):
             drill.ledger.facts["acl", each] = "granted"
+    drill.ledger.facts["quota", Quota(f"User:clerk-{value}", connections=5)] = "set"
+    for site in (drill.shop.live, drill.shop.standby):
+        drill.operator.set_quotas(site)
 
 
 def back_up_one_topic(drill):

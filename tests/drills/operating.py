@@ -8,14 +8,16 @@ from dataclasses import dataclass
 from functools import partial
 
 from streamkeep import StreamkeepError
+from tests.drills.ledger import DURABILITY
 from tests.drills.manual import DISASTER, advice_in
 from tests.drills.programs import PATIENCE_S, STREAMCTL, DrillError, wait_for
 from tests.drills.shop import APPLICATIONS
 from tests.drills.sites import number_of
+from tests.drills.viewer import PASSWORD
 
 ATTEMPTS = 5
 UNAVAILABLE, UNHEALTHY = 4, 10
-LINK = 'name = "dr"\nsource = "east"\ndestination = "west"\ntopics = ["*"]\nacls = true\n'
+LINK = 'name = "dr"\nsource = "east"\ndestination = "west"\nacls = true\n'
 COPY_AGAIN = ("source-gone", "conflict", "records-missing", "records-differ")
 """The states and findings whose advice is to delete the destination's topic."""
 RECREATED = "the source has a new topic of this name"
@@ -51,13 +53,13 @@ class Answer:
 
 
 class Operator:
-    def __init__(self, shop, manual, rng, log):
+    def __init__(self, shop, manual, rng, log, selection):
         self.shop, self.manual, self.rng, self.log = shop, manual, rng, log
         self.answers = []
         """Those of the current step."""
         self.is_interrupted = False
         self._link = None
-        (shop.home / "dr.toml").write_text(LINK)
+        self.select(selection)
 
     @property
     def told(self):
@@ -183,6 +185,22 @@ class Operator:
                 if (replicas := wanted(each.replication_factor)) != each.replication_factor:
                     admin.set_replication_factor(each.name, replicas).outcomes.values_or_raise()
             wait_for(lambda: not admin.list_reassignments(), "the replicas to be copied", 0.3)
+        self.shop.ledger.accept(self.shop.configuration(), DURABILITY)
+
+    def set_quotas(self, site):
+        """Give a cluster exactly the ledger's quotas. No link copies them."""
+        wanted = {fact[1] for fact in self.shop.ledger.facts if fact[0] == "quota"}
+        with site.connect() as admin:
+            found = set(admin.list_quotas())
+            for each in found - wanted:
+                admin.remove_quota(each.principal, each.client_id)
+            for each in wanted - found:
+                admin.set_quota(each)
+
+    def copy_users(self):
+        with self.shop.live.connect() as live, self.shop.standby.connect() as standby:
+            for each in set(live.list_users()).difference(standby.list_users()):
+                standby.create_user(each, PASSWORD)
 
     def count_replicas(self):
         """Return the number of replicas on each broker, by its name."""
@@ -239,6 +257,13 @@ class Operator:
         if "dr.toml" not in words:
             return words
         return [each for each in words if each != "--reverse"] + ["--reverse"] * ("--reverse" not in words)
+
+    def select(self, selection):
+        """Write the link's file, which it reads when it starts again."""
+        self.stop_link()
+        self.selection = selection
+        lines = [f"{name} = {json.dumps(getattr(selection, name))}" for name in ("topics", "exclude_topics")]
+        (self.shop.home / "dr.toml").write_text(LINK + "\n".join(lines))
 
     def stop_link(self):
         if self._link:

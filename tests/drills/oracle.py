@@ -1,14 +1,20 @@
 """Compares what a cluster and the applications hold with the ledger. Each function yields differences."""
 
+import fnmatch
 import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from tests.drills.ledger import ANYTHING, Fate
+from tests.drills.ledger import ANYTHING, DURABILITY, Fate
+from tests.drills.setups import DEAD_LETTERS, SCHEMAS, STATE
 
 COMPACTED = "customers"
 CONTENT = ("topic", "key", "value", "timestamp_ms", "headers")
+LISTED = ("acl", "quota", "version")
+"""The kinds of fact of which none may appear that the ledger lacks."""
+COMPANIONS = {SCHEMAS: ("__schemas", "schemas"), DEAD_LETTERS: (DEAD_LETTERS,), STATE: ("application tally",)}
+"""The words with which a warning may name each."""
 
 
 class Record(NamedTuple):
@@ -235,13 +241,17 @@ def effects(ledger, results, billed_before_day):
 def facts(ledger, found, told, kinds):
     """Facts of these kinds are unchanged, or one of the statements in `told` names what has changed.
 
-    Nothing excuses a schema id that has another meaning.
+    Nothing excuses a change in the registry.
     """
     wrong = defaultdict(list)
-    for fact in sorted(ledger.facts.keys() | {each for each in found if each[0] == "acl"}, key=str):
+    for fact in sorted(ledger.facts.keys() | {each for each in found if each[0] in LISTED}, key=str):
         expected, value = ledger.facts.get(fact), found.get(fact)
         allowed = {expected, *ledger.alternatives.get(fact, ())}
-        if fact[0] == "setting" and value is None:  # Its topic is missing, which is a difference of its own.
+        if fact[0] in ("setting", *DURABILITY) and value is None:  # A missing topic is another difference.
+            continue
+        if fact[0] == "min_insync_replicas":  # So are fewer replicas.
+            expected = min(expected, found["replicas", fact[1]])
+        if fact[0] in ("discarded", *DURABILITY) and value is not None and value >= expected:
             continue
         if fact[0] in kinds and not allowed & {value, ANYTHING} and not _is_told(fact, told):
             wrong[fact[0], fact[2:]].append(f"{' '.join(map(str, fact))} is {value}, not {expected}")
@@ -249,12 +259,35 @@ def facts(ledger, found, told, kinds):
         yield first + f", and {len(others)} more like it" * bool(others)
 
 
+def unchanged(command, before, after, wanted=None):
+    """A command has changed no fact, unless to the value that was `wanted`."""
+    for fact in sorted(before.keys() | after.keys(), key=str):
+        old, new = before.get(fact), after.get(fact)
+        if new not in (old, (wanted or {}).get(fact, old)):
+            yield f"`{command}` has changed {' '.join(map(str, fact))} from {old} to {new}"
+
+
+def warned(command, lacking, told):
+    """A command names each companion that its selection lacks."""
+    for each in sorted(lacking):
+        if not any(_names(statement, word) for statement in told for word in COMPANIONS[each]):
+            yield f"`{command}` does not warn that its topics lack {each}"
+
+
+def left_out(command, pattern, topics):
+    """A command never widens its selection."""
+    if wrong := sorted(fnmatch.filter(topics, pattern)):
+        yield f"`{command}` has copied {', '.join(wrong)}, which it should have left out"
+
+
 def _is_told(fact, told):
     match fact:
         case ("setting", topic, name):
             words = {topic, name}
-        case ("partitions", topic):
-            words = {topic, "partitions"}
+        case ("partitions" | "replicas" | "min_insync_replicas" as kind, topic):
+            words = {topic, kind}
+        case ("discarded", topic):
+            words = {topic}
         case ("acl", rule):
             words = {str(rule)}
         case _:

@@ -5,14 +5,13 @@ import signal
 import sqlite3
 from collections import Counter
 from contextlib import closing
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
-from streamkeep import StreamkeepError
+from streamkeep import Quota, StreamkeepError
 from streamkeep.blocking import Consumer
 from tests.drills.ledger import Ledger
 from tests.drills.oracle import Record, Results
 from tests.drills.programs import PATIENCE_S, STREAMCTL, DrillError, Programs
+from tests.drills.registry import Registry
 from tests.drills.sites import Site, tls_files
 from tests.drills.till import RECEIPT_RETENTION_MS, Till
 from tests.support.ports import reserve_address
@@ -47,6 +46,7 @@ ACCESS = (
     "User:auditor --operation read --topic invoices --host 127.0.0.1",
     "User:auditor --operation read --topic customers --deny",
 )
+QUOTAS = (Quota("User:shop", produce_bytes_per_s=10**8), Quota("User:*", "backfill", fetch_bytes_per_s=10**6))
 APPLICATIONS = {
     "tally": (STREAMCTL, ["streams", "run", "tests.drills.tally:app"], ["--until", "end"]),
     "sink": (STREAMCTL, ["connect", "run", "sink.toml"], ["--once"]),
@@ -65,23 +65,23 @@ table = "orders"
 mode = "insert"
 ignore_unknown_fields = true
 """
-FOLLOWS_THE_BROKERS = "min_insync_replicas"
-"""Its default depends on the number of brokers that the cluster has when it creates a topic."""
 
 
 class Shop:
     """`live` is the cluster that the clients use, and `standby` the other end of the link."""
 
-    def __init__(self, home, rng, brokers, coordinator_flags):
+    def __init__(self, home, rng, setup, coordinator_flags):
         self.home = home
         self.programs = Programs(home)
-        self.live = Site("east", home, self.programs, brokers, coordinator_flags)
-        self.standby = Site("west", home, self.programs, 1, {})
-        self.spare = Site("spare", home, self.programs, brokers, coordinator_flags)
+        self.live = Site("east", home, self.programs, setup.brokers, coordinator_flags)
+        self.standby = Site(
+            "west", home, self.programs, setup.standby_brokers, {"default-min-insync-replicas": 1}
+        )
+        self.spare = Site("spare", home, self.programs, setup.brokers, coordinator_flags)
         self.ledger = Ledger()
         self._registry_address = reserve_address()
         self._registry_url = f"http://{self._registry_address}"
-        self.till = Till(home, self.ledger, self._registry_url, rng)
+        self.till = Till(home, self.ledger, Registry(self._registry_url), rng)
         self.clients = {}
         """The applications that run until they are stopped, if any."""
         self._registry = None
@@ -108,6 +108,15 @@ class Shop:
     def stop_registry(self):
         if self._registry:
             self._registry.stop()
+
+    def use_another_registry(self, site):
+        """Somebody registers a schema in an empty cluster, which gives it one of the shop's ids."""
+        address = site.address["registry"]
+        words = ["registry", "run", "--listen", address]
+        program = self.programs.start("second-registry", STREAMCTL, words, self.variables("admin", site))
+        program.wait_until_ready()
+        Registry(f"http://{address}").register("refunds-value", '"string"')
+        program.stop()
 
     def start_application(self, name, *, once, site=None, **variables):
         entry, words, to_the_end = APPLICATIONS[name]
@@ -176,41 +185,41 @@ class Shop:
         )
 
     def configuration(self, site=None):
-        """Return the ledger's facts about a cluster's topics and ACLs, by default the live one's."""
+        """Return the ledger's facts about a cluster's topics, ACLs and quotas, by default the live one's."""
         with (site or self.live).connect() as admin:
             facts = {("acl", each): "granted" for each in admin.list_acls()}
+            facts |= {("quota", each): "set" for each in admin.list_quotas()}
             topics = [each for each in admin.list_topics() if _belongs_to_the_shop(each.name)]
             settings = admin.describe_settings_of_topics(each.name for each in topics).values_or_raise()
         for topic in topics:
             facts["partitions", topic.name] = topic.partitions
-            for name, each in settings[topic.name].items():
-                if name != FOLLOWS_THE_BROKERS:
-                    facts["setting", topic.name, name] = each.value
+            values = {name: each.value for name, each in settings[topic.name].items()}
+            facts["replicas", topic.name] = topic.replication_factor
+            facts["min_insync_replicas", topic.name] = min(
+                int(values.pop("min_insync_replicas")), topic.replication_factor
+            )
+            facts |= {("setting", topic.name, name): value for name, value in values.items()}
         return facts
+
+    def identities(self):
+        """Return what changes when a topic of either cluster is created, deleted, frozen or promoted."""
+        facts = {}
+        for site in (self.live, self.standby):
+            with site.connect() as admin:
+                for each in admin.describe_topics([each.name for each in admin.list_topics()]):
+                    if _belongs_to_the_shop(each.name):
+                        facts[site.name, each.name, "id"] = each.topic_id.hex()
+                        facts[site.name, each.name, "state"] = each.mirror.state
+                        facts[site.name, each.name, "promotions"] = each.mirror.generation
+        return facts
+
+    def discards(self):
+        """Return the fact that says how many of the queue's dead letters were handled."""
+        with self.live.connect() as admin:
+            return {("discarded", "shipping.dead"): admin.describe_queue("shipping").redrive_offset}
 
     def schemas(self):
-        """Return the registry's answer for each of the ledger's schema ids."""
-        facts = {}
-        for fact, text in self.ledger.facts.items():
-            if fact[0] == "schema" and (found := self._schema(fact[1])):
-                facts[fact] = text if _bare(found) == _bare(text) else found
-        return facts
-
-    def _schema(self, schema_id):
-        try:
-            with urlopen(f"{self._registry_url}/schemas/ids/{schema_id}", timeout=PATIENCE_S) as answer:
-                return json.load(answer)["schema"]
-        except HTTPError as error:
-            with error:
-                if error.code != 404:
-                    raise DrillError(f"the registry answers {error.code}: {error.read()}") from None
-        return None
-
-
-def _bare(schema):
-    """A registry may write {"type": "long"} as "long"."""
-    parsed = json.loads(schema)
-    return parsed["type"] if isinstance(parsed, dict) and len(parsed) == 1 else parsed
+        return Registry(self._registry_url).facts(self.ledger.facts)
 
 
 def _entry_id(record):

@@ -54,7 +54,7 @@ class Site:
         self.name = name
         self.folder = home / name
         self.bucket = self.folder / "bucket"
-        self.brokers = [f"broker-{number}" for number in range(1, brokers + 1)]
+        self.brokers = broker_names(brokers)
         self.variables = {}
         """Selects the release that servers start with."""
         self.address = defaultdict(reserve_address)
@@ -115,7 +115,6 @@ class Site:
         """Destroy the servers with their disks and the bucket."""
         self.kill()
         shutil.rmtree(self.folder)
-        self.brokers = [f"broker-{number}" for number in range(1, len(self.brokers) + 1)]
 
     def _words(self, name):
         role = name.partition("-")[0]
@@ -130,6 +129,10 @@ class Site:
             if not self._running:
                 flags["initial-members"] = number_of(name)
         return [word for key, value in flags.items() for word in (f"--{key}", value)]
+
+
+def broker_names(count):
+    return [f"broker-{number}" for number in range(1, count + 1)]
 
 
 def number_of(server):

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from streamkeep import Acl
+from streamkeep import Acl, Quota
 from tests.drills import oracle
-from tests.drills.ledger import Entry, Fate, Ledger
+from tests.drills.ledger import CONFIGURATION, REGISTRY, Entry, Fate, Ledger
 from tests.drills.oracle import Record, Results
 
 NOTHING = Counter()
@@ -247,3 +247,55 @@ def test_a_cursor_that_has_read_truncated_records_must_be_refused():
     write(ledger, "orders")
     assert resume(ledger, [1], None) == ""
     assert "is accepted" in resume(ledger, [1], [2])
+
+
+@pytest.mark.parametrize(
+    ("replicas", "in_sync", "told", "complaint"),
+    [
+        (4, 3, "", ""),
+        (1, 1, "", "replicas orders is 1, not 3"),
+        (1, 1, "orders has fewer replicas", ""),
+        (1, 1, "visits has fewer replicas", "replicas orders is 1, not 3"),
+        (2, 1, "orders has fewer replicas", "min_insync_replicas orders is 1, not 2"),
+        (3, 1, "orders has min_insync_replicas=1", ""),
+    ],
+)
+def test_a_topic_may_become_less_durable_only_with_a_warning(replicas, in_sync, told, complaint):
+    (ledger := Ledger()).facts |= {("replicas", "orders"): 3, ("min_insync_replicas", "orders"): 2}
+    found = {("replicas", "orders"): replicas, ("min_insync_replicas", "orders"): in_sync}
+    assert "".join(oracle.facts(ledger, found, [told], CONFIGURATION)) == complaint
+
+
+def test_only_a_rebuild_may_lose_a_quota():
+    (ledger := Ledger()).facts["quota", Quota("User:shop", connections=5)] = "set"
+    assert list(oracle.facts(ledger, {}, [], CONFIGURATION))
+    ledger.forget_configuration({})
+    assert not list(oracle.facts(ledger, {}, [], CONFIGURATION))
+    assert list(
+        oracle.facts(ledger, {("quota", Quota("User:shop", connections=6)): "set"}, [], CONFIGURATION)
+    )
+
+
+def test_a_lost_version_may_return_but_a_deleted_one_may_not_and_older_levels_stay():
+    older, lost = {("level", "orders"): "FULL"}, {("version", "orders", 5): 1}
+    (ledger := Ledger()).facts |= older
+    mark = ledger.mark(NOTHING)
+    ledger.facts |= lost
+    ledger.roll_back(mark, NOTHING)
+    ledger.close_case()
+    for found in (older, older | lost):
+        assert not list(oracle.facts(ledger, found, [], REGISTRY))
+    for found in (lost, older | {("version", "orders", 6): 2}):
+        assert list(oracle.facts(ledger, found, [], REGISTRY))
+
+
+def test_a_routine_may_only_set_what_it_was_given():
+    fact = ("partitions", "orders")
+    assert not list(oracle.unchanged("apply", {fact: 1}, {fact: 2}, wanted={fact: 2}))
+    for before, after in (({fact: 1}, {fact: 2}), ({fact: 1}, {}), ({}, {fact: 1})):
+        assert list(oracle.unchanged("drill", before, after))
+
+
+def test_a_warning_about_an_acl_is_none_about_a_divided_application():
+    assert list(oracle.warned("drill", ["tally.*"], ["not copied: allow all on group 'tally'"]))
+    assert not list(oracle.warned("drill", ["tally.*"], ["only a part of the application tally moves"]))

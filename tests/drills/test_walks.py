@@ -4,7 +4,7 @@ from itertools import pairwise, product
 
 import pytest
 
-from tests.drills import walks
+from tests.drills import setups, walks
 from tests.drills.procedures import MISTAKES
 
 
@@ -43,3 +43,10 @@ def test_an_empty_part_is_refused():
 def test_an_unknown_step_is_refused_with_the_choices(text):
     with pytest.raises(ValueError, match="choose from"):
         walks.parse(text, 1, MISTAKES)
+
+
+def test_the_single_steps_meet_every_choice_of_the_set_up():
+    chosen = [setups.choose(each.seed) for each in walks.alone(1, MISTAKES) + walks.careless(1, MISTAKES)]
+    assert {each.link for each in chosen} == setups.SELECTIONS.keys()
+    assert {each.restored_first for each in chosen} == setups.SUBSETS.keys()
+    assert all(len(set(values)) > 1 for values in zip(*chosen, strict=True))

@@ -17,7 +17,7 @@ from tests.drills.ledger import Entry, Fate
 from tests.drills.oracle import name_of
 from tests.drills.programs import PATIENCE_S, DrillError, now_ms
 from tests.drills.sites import kafka_options
-from tests.drills.workers import SCHEMAS
+from tests.drills.workers import SCHEMAS, record_schema
 
 CUSTOMERS = 4
 RECEIPT_RETENTION_MS = 86_400_000
@@ -28,32 +28,53 @@ ABANDONED_MS = 5_000
 
 
 class Till:
-    def __init__(self, home, ledger, registry_url, rng):
+    def __init__(self, home, ledger, registry, rng):
         self.day = 0
-        self._home, self._ledger, self._registry_url, self._rng = home, ledger, registry_url, rng
+        self._home, self._ledger, self._registry, self._rng = home, ledger, registry, rng
         self._ids, self._versions = count(1), count(1)
         self._serializers = {}
+        self._client = SchemaRegistryClient({"url": registry.url, "timeout": PATIENCE_S})
 
     def register(self, subject, schema):
-        """Register a schema, and return its serializer."""
-        client = SchemaRegistryClient({"url": self._registry_url, "timeout": PATIENCE_S})
-        text = Schema(json.dumps(schema), "AVRO")
-        schema_id = client.register_schema(subject, text)
-        if self._ledger.facts.setdefault(("schema", schema_id), text.schema_str) != text.schema_str:
+        """Register a schema, and return its id."""
+        text, facts = json.dumps(schema), self._ledger.facts
+        schema_id = self._registry.register(subject, text)
+        if facts.setdefault(("schema", schema_id), text) != text:
             raise DrillError(f"the registry has given the id {schema_id} to a second schema")
-        self._ledger.alternatives.pop(("schema", schema_id), None)
-        return AvroSerializer(client, text)
+        facts["version", subject, schema_id] = self._registry.version_of(subject, text)
+        return schema_id
 
     def register_all(self):
-        self._serializers = {subject: self.register(subject, schema) for subject, schema in SCHEMAS.items()}
+        self._set_level("", "FULL")
+        self._set_level("orders-value", "BACKWARD_TRANSITIVE")
+        for subject, schema in SCHEMAS.items():
+            self.register(subject, schema)
+            self._use(subject, schema)
+
+    def draft(self):
+        """Give a new subject a level and two versions, and delete the second again."""
+        subject = f"draft{next(self._versions)}"
+        self._set_level(subject, "NONE")
+        self.register(subject, record_schema(subject, cents="long"))
+        mistake = self.register(subject, record_schema(subject, cents="string"))
+        self._registry.delete_latest(subject)
+        del self._ledger.facts["version", subject, mistake]
+
+    def _set_level(self, subject, level):
+        self._registry.set_level(subject, level)
+        self._ledger.facts["level", subject] = level
+
+    def _use(self, subject, schema):
+        self._serializers[subject] = AvroSerializer(self._client, Schema(json.dumps(schema), "AVRO"))
 
     def evolve(self, *, use):
         """Register a version of the orders' schema that no other step registers."""
         schema = dict(SCHEMAS["orders-value"])
         added = {"name": f"note{next(self._versions)}", "type": "string", "default": ""}
-        serializer = self.register("orders-value", schema | {"fields": [*schema["fields"], added]})
+        schema["fields"] = [*schema["fields"], added]
+        self.register("orders-value", schema)
         if use:
-            self._serializers["orders-value"] = serializer
+            self._use("orders-value", schema)
 
     def trade(self, site):
         """Write one day's records."""

@@ -16,7 +16,7 @@ class Step(NamedTuple):
 
 
 class Walk(NamedTuple):
-    """The seed decides the rest: the number of brokers, the records, and what each accident hits."""
+    """The seed decides the rest: the set-up, the records, and what each accident hits."""
 
     seed: int
     steps: tuple[Step, ...]
@@ -43,9 +43,10 @@ def alone(seed, mistakes):
 
 
 def careless(seed, mistakes):
-    """Each procedure in a new shop, with mistakes."""
+    """Each procedure in a new shop, with mistakes, and with other set-ups than in `alone`."""
     rng = random.Random(seed)
-    return [Walk(seed + number, (_step(rng, name, mistakes, 3),)) for number, name in enumerate(mistakes)]
+    seeds = enumerate(mistakes, seed + len(mistakes))
+    return [Walk(own, (_step(rng, name, mistakes, 3),)) for own, name in seeds]
 
 
 def pairs(seed, mistakes):

@@ -7,6 +7,7 @@ from tests.drills import oracle
 from tests.drills.manual import BACKUP
 from tests.drills.procedures.mirrors import forget_the_link
 from tests.drills.programs import now_ms, wait_for
+from tests.drills.setups import SCHEMAS, SUBSETS
 from tests.drills.shop import TOPICS
 
 
@@ -23,7 +24,7 @@ def restore_a_lost_cluster(drill):
     shop.stop_registry()
     drill.roll_back(mark)
     forget_the_link(drill, "--delete-topics")
-    drill.found_cluster(shop.live)
+    drill.found_another_cluster(shop.live)
     drill.leave_clients()
     _restore(drill, drill.manual.command(BACKUP, "backup restore file://$PWD/vault", urls))
 
@@ -83,4 +84,17 @@ def _back_up(drill):
 def _restore(drill, words):
     expiry_ms = max((drill.ledger.entries[each].expires_ms for each in drill.ledger.held), default=0)
     wait_for(lambda: now_ms() > expiry_ms, "the backup's receipts to expire")
+    drill.has_hold = True
+    if drill.setup.restored_first:
+        _restore_some(drill, words, drill.setup.restored_first)
     drill.operator.perform(*words)
+
+
+def _restore_some(drill, words, topics):
+    """The urgent topics come first. Only another registry can give their schema ids a wrong meaning."""
+    answer = drill.operator.run(*words, *(f"--topic={each}" for each in topics))
+    lacking = [each for each in SUBSETS[topics] if each != SCHEMAS or drill.setup.second_registry]
+    drill.note(oracle.warned("backup restore", lacking, answer.statements))
+    with drill.shop.live.connect() as admin:
+        restored = {each.name for each in admin.list_topics() if each.link}
+    drill.require(oracle.left_out("backup restore", "*", restored.difference(topics)))

@@ -150,6 +150,7 @@ def _start_again(drill, site, words, choice, servers=()):
         del words[words.index("--bucket") : words.index("--bucket") + 2]
     when = drill.rng.choice(("at once", "later")) if operator.help("tier", choice) else "never"
     operator.run(*words, *["--bucket", choice] * (when == "at once"))
+    drill.has_hold = site is drill.shop.live
     site.start(*servers)
     if when == "later":
         operator.run("tier", choice, site=site)

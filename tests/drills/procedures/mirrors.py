@@ -6,10 +6,12 @@ from tests.drills import oracle
 from tests.drills.ledger import Fate
 from tests.drills.mistakes import read_in_the_standby
 from tests.drills.programs import now_ms
+from tests.drills.routines import complete_the_link
 from tests.drills.shop import TOPICS
 
 
 def switch_over(drill):
+    complete_the_link(drill)
     drill.carry_on()
     drill.operator.protect()
     if "wrong-cluster" in drill.mistakes:
@@ -28,7 +30,7 @@ def fail_over(drill):
     _lose_the_live_cluster(drill)
     drill.shop.standby.lose()
     drill.operator.run("mirror", "delete", "dr")
-    drill.found_cluster(drill.shop.standby)
+    drill.found_another_cluster(drill.shop.standby)
 
 
 def fail_back(drill):
@@ -43,6 +45,9 @@ def fail_back(drill):
     drill.operator.perform(*words)
     found = shop.records(shop.live) + shop.records(shop.standby, [f"{each}.diverged" for each in topics])
     drill.require(oracle.saved(drill.ledger, uncopied, found, now_ms()))
+    backup = drill.operator.ask("backup", "create", site=shop.standby)
+    if backup.code and ".diverged" in backup.text:
+        drill.note([f"the saved records keep the cluster from being backed up: {backup.text}"])
 
 
 def undo_a_failover(drill):
@@ -60,6 +65,7 @@ def forget_the_link(drill, *options):
 def _lose_the_live_cluster(drill):
     """The link fails first, so the standby lacks a day."""
     operator = drill.operator
+    complete_the_link(drill)
     drill.leave_work()
     mark = drill.mark()
     operator.protect()
