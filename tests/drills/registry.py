@@ -4,7 +4,7 @@ import json
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from tests.drills.programs import PATIENCE_S, DrillError
+from tests.drills.programs import PATIENCE_S, DrillError, wait_for
 
 
 class Registry:
@@ -14,8 +14,8 @@ class Registry:
     def register(self, subject, text):
         return self._ask("POST", f"/subjects/{subject}/versions", {"schema": text})["id"]
 
-    def delete_latest(self, subject):
-        self._ask("DELETE", f"/subjects/{subject}/versions/latest")
+    def delete(self, subject, version):
+        self._ask("DELETE", f"/subjects/{subject}/versions/{version}")
 
     def set_level(self, subject, level):
         """Without a subject, this sets the default."""
@@ -37,17 +37,25 @@ class Registry:
         return self._ask("POST", f"/subjects/{subject}", {"schema": text})["version"]
 
     def _ask(self, method, path, body=None):
-        """Return None if a GET finds nothing."""
+        """Return None if a GET or a repeated DELETE finds nothing."""
         content = body and json.dumps(body).encode()
         request = Request(self.url + path, content, {"content-type": "application/json"}, method=method)
-        try:
-            with urlopen(request, timeout=PATIENCE_S) as answer:
-                return json.load(answer)
-        except HTTPError as error:
-            with error:
-                if (method, error.code) != ("GET", 404):
-                    raise DrillError(f"the registry refuses {method} {path}: {error.read()}") from None
+        status, answer = wait_for(lambda: _send(request), f"the registry to answer {method} {path}", 0.5)
+        if status == 200:
+            return answer
+        if status != 404 or method not in ("GET", "DELETE"):
+            raise DrillError(f"the registry refuses {method} {path}: {answer}")
         return None
+
+
+def _send(request):
+    """Return the status and the body, or None if the registry asks for another try."""
+    try:
+        with urlopen(request, timeout=PATIENCE_S) as answer:
+            return answer.status, json.load(answer)
+    except HTTPError as error:
+        with error:
+            return None if error.code == 503 else (error.code, error.read())
 
 
 def _config_of(subject):

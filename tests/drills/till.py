@@ -57,8 +57,7 @@ class Till:
         self._set_level(subject, "NONE")
         self.register(subject, record_schema(subject, cents="long"))
         mistake = self.register(subject, record_schema(subject, cents="string"))
-        self._registry.delete_latest(subject)
-        del self._ledger.facts["version", subject, mistake]
+        self._registry.delete(subject, self._ledger.facts.pop(("version", subject, mistake)))
 
     def _set_level(self, subject, level):
         self._registry.set_level(subject, level)
