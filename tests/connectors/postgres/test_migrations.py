@@ -72,6 +72,7 @@ async def test_only_migrations_that_change_existing_rows_are_reported_and_none_s
         "alter table {} alter n type int using n * 100",
         "alter type {}_state rename value 'new' to 'open'",
         "alter table {} add x int; update {} set x = 1; alter table {} rename x to y",
+        "alter table {} add x int; update {} set x = 1; alter table {} drop x, add x int",
     ]
     harmless = [
         "alter table {} add x int; alter table {} alter x set default 1",
@@ -241,6 +242,34 @@ async def test_a_rename_stops_a_running_connector_and_unread_changes_need_the_ol
     with pytest.raises(Refused, match="Add 'name'"):
         await capture.run()
     assert capture.values() == [{"id": 1}]
+
+
+async def test_a_hidden_column_is_not_published_by_a_table_that_replaces_its_own(capture):
+    capture.definition["transform"] = transform = {"type": "mask", "fields": ["name"]}
+    await capture.run()
+    with pytest.raises(Refused, match="Add 'title'"):
+        await capture.run("drop table items; create table items (id int primary key, title text)", fill(1, 1))
+    transform["unrelated"] = ["title"]
+    await capture.run()
+    assert capture.history() == "r1"
+
+
+async def test_autovacuum_gives_way_when_its_table_is_added(capture, db):
+    await capture.run(OTHER)
+    capture.config["tables"].append("other")
+    db.sql(
+        "alter table other set (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1)",
+        "insert into other select generate_series(2, 100000); delete from other",
+    )
+    try:
+        db.sql("alter system set autovacuum_naptime = 1", "select pg_reload_conf()")
+        await eventually(
+            lambda: db.sql("select 1 from pg_stat_progress_vacuum where relid = 'other'::regclass")
+        )
+        await capture.run()
+    finally:
+        db.sql("alter system reset autovacuum_naptime", "select pg_reload_conf()")
+    assert db.value("select autovacuum_count from pg_stat_user_tables where relname = 'other'") == 0
 
 
 async def test_a_field_that_is_merely_absent_is_reported_and_stops_nothing(capture, caplog):

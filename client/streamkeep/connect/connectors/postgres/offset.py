@@ -153,6 +153,8 @@ class History(Struct, frozen=True, omit_defaults=True):
     leaves: tuple[Leaf, ...]
     removed_ms: int
     """No partition has been removed or truncated since this time."""
+    last_number: int = 0
+    """The highest number that a column has had."""
     altered_lsn: int = 0
     """Changes before this position may have dropped columns, or the columns' former names."""
     causes: tuple[str, ...] = ()

@@ -131,6 +131,8 @@ class Watcher:
         old = self.histories.get(table.topic)
         columns = renames.merged(old.columns if old and old.oid == table.oid else (), present)
         renames.check_catalog(table.label, columns, self._rules)
+        if old and old.oid != table.oid:
+            renames.check_swap(table.label, old.columns, present, self._rules)
         return columns
 
     def _advanced(
@@ -145,7 +147,7 @@ class Watcher:
         new = history.with_causes(history.with_leaves(old, definition, streamed, now), causes, now)
         if (columns := renames.merged(old.columns, definition.attributes)) != old.columns:
             new = replace(new, columns=columns, altered_lsn=now.lsn)
-        return replace(new, shape=shape)
+        return replace(new, shape=shape, last_number=definition.last_number)
 
     async def _shapes(self, tables: Collection[Table]) -> dict[Table, TopicShape]:
         """Return the tables' topics as the task's producer sees them, since that decides where keys go."""

@@ -81,6 +81,8 @@ class Definition(Struct, frozen=True):
     """The table itself, followed by all its partitions."""
     columns: dict[str, Column]
     attributes: tuple[Attribute, ...]
+    last_number: int
+    """The highest number of any column, including dropped ones."""
     ancestors: tuple[TableName, ...]
     """The partitioned tables of which this table is a partition."""
     children: tuple[TableName, ...]

@@ -28,7 +28,16 @@ def begin(table: Table, definition: Definition, shape: TopicShape, now: Moment) 
         Leaf(each.heap, now.time_ms if each.is_default or each.was_attached else 0, now.time_ms)
         for each in definition.leaves
     )
-    return History(table.topic, table.label, table.oid, shape, definition.attributes, leaves, now.time_ms)
+    return History(
+        table.topic,
+        table.label,
+        table.oid,
+        shape,
+        definition.attributes,
+        leaves,
+        now.time_ms,
+        definition.last_number,
+    )
 
 
 def with_causes(old: History, causes: Iterable[str], now: Moment) -> History:
@@ -56,11 +65,14 @@ def column_changes(old: History, table: Definition) -> Iterator[str]:
     """Describe the changes to columns after which existing rows may differ from their records."""
     before = {each.number: each for each in old.columns if not each.is_dropped}
     is_rewritten = bool(_rewritten(old, table))
+    unseen = set(range(old.last_number + 1, table.last_number)) - {each.number for each in table.attributes}
     for new in table.attributes:
         if known := before.pop(new.number, None):
             yield from _changes_of(known, new, is_rewritten=is_rewritten)
         elif new.is_sent and (is_rewritten or any(new.name in each.filled for each in table.leaves)):
             yield f"column {new.name} was added with values"
+        elif any(number < new.number for number in unseen):
+            yield f"column {new.name} may have been dropped and added again"
     yield from (f"column {each.name} was dropped" for each in before.values() if each.is_sent)
 
 

@@ -128,6 +128,7 @@ select json_build_object(
     'members', array(select to_json(member) from ({_MEMBERS}) member),
     'columns', ({_COLUMNS}),
     'attributes', ({_ATTRIBUTES.format(oid="c.oid", sends_generated=_SENDS_GENERATED)}),
+    'last_number', c.relnatts,
     'ancestors', {_NAMES.format("ancestors.oids")},
     'children', {_NAMES.format(_CHILDREN)},
     'server_version', current_setting('server_version_num')::int / 10000,

@@ -130,7 +130,7 @@ class Installation:
             except LockNotAvailable:
                 if is_first:
                     _log.warning("%s", _LOCKED)
-                is_first = False
+                is_first, self.warnings = False, list(dict.fromkeys([*self.warnings, _LOCKED]))
                 await asyncio.sleep(_LOCK_RETRY_S)
 
     async def _server_problems(self, tables: Mapping[TableName, Definition]) -> list[Problem]:

@@ -33,8 +33,13 @@ select nspname, relname, coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'pra
 from pg_publication_rel r join pg_class c on c.oid = prrelid join pg_namespace s on s.oid = relnamespace
 where prpubid = $1
 """
-_SHORT_LOCK_TIMEOUT = """
-select set_config('lock_timeout', least(100, setting::int / 10 + 1)::text, true)
+# Autovacuum, which has no user, gives way only to a statement that has waited for deadlock_timeout.
+_LOCK_TIMEOUT = """
+select set_config('lock_timeout', case when (
+    select bool_and(pid is not null and usesysid is null) from pg_locks left join pg_stat_activity using (pid)
+    where locktype = 'relation' and mode not in ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
+      and database = (select oid from pg_database where datname = current_database())
+) then setting::int + 500 else least(100, setting::int / 10 + 1) end::text, true)
 from pg_settings where name = 'deadlock_timeout'
 """
 _TABLES_OF_OTHER_OWNERS = """
@@ -121,7 +126,7 @@ class Publication:
     async def _change(self, statement: str) -> None:
         """Run a statement that locks tables. It raises LockNotAvailable before PostgreSQL would look for a
         deadlock, which it might resolve by aborting the application's statement."""
-        await self._database.run(f"{_SHORT_LOCK_TIMEOUT}; {statement}")
+        await self._database.run(f"{_LOCK_TIMEOUT}; {statement}")
 
     def _creation(self, name: str) -> str:
         return f"CREATE PUBLICATION {quote(name)} FOR TABLE {_only(self._tables)} WITH ({_VIA_ROOT})"
