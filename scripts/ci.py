@@ -37,7 +37,7 @@ class Step:
 PYTEST = ".venv/bin/pytest --dist worksteal -q --durations 10"
 POSTGRES_TESTS = " ".join(
     f"tests/connectors/postgres/test_{name}.py"
-    for name in ("kills", "rows", "types", "snapshots", "slots", "advice", "drift", "verify")
+    for name in ("kills", "rows", "types", "snapshots", "slots", "advice", "drift", "verify", "migrations")
 )
 DJANGO_TEST = "tests/connectors/test_django.py"
 STEPS = (

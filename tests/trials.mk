@@ -124,6 +124,11 @@ connect-verify: setup ## connect verify on a large table under a running writer 
 	tests/connectors/servers.sh postgresql
 	$(BIN)/python -m tests.acceptance.connect_verify $(or $(ROWS),1000000)
 
+migrations: setup ## Migrations of PostgreSQL tables, and log rotations, against their connectors (MIGRATIONS, SEED, CHECKOUT)
+	tests/connectors/servers.sh postgresql
+	$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.acceptance.migrations.database --migrations $(or $(MIGRATIONS),200) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.acceptance.migrations.rotations
+
 connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/guides/connect-shop.md
 	tests/connectors/servers.sh
 	@$(BIN)/python -m tests.connectors.playground
