@@ -52,6 +52,14 @@ async def test_a_link_names_what_its_file_leaves_out_and_copies_no_more(world):
 
 
 @with_a_bucket
+async def test_a_link_warns_of_dead_letters_before_the_first_one(world):
+    await world.create_topic("jobs")
+    await world.east.admin.create_queue("q", "jobs")
+    await world.run_link(config := world.config("jobs"))
+    assert warned(await world.operate(drill, config, dry_run=True)) == {LETTERS}
+
+
+@with_a_bucket
 async def test_a_move_of_some_topics_names_those_that_stay(world):
     await open_shop(world)
     await world.run_link(config := world.config("*"))

@@ -83,6 +83,7 @@ class Change:
 
     def _describe(self, report: Report, *, dry_run: bool) -> None:
         from streamctl.formats.batch_text import moment
+        from streamkeep.companions import SCHEMAS_APART
         from streamkeep_common.findings import Severity, merged
 
         if report.point_time_ms is not None:
@@ -90,7 +91,7 @@ class Change:
         if report.groups:
             note(f"{'would set' if dry_run else 'set'} the offsets of {counted(len(report.groups), 'group')}")
         for kind, text in merged(report.details):
-            if kind.severity is not Severity.NOTICE:
+            if kind.severity is not Severity.NOTICE or kind.code == SCHEMAS_APART.code:
                 note(f"warning: {text} [{kind.code}]")
         if report.pause_ms is not None:
             note(f"writers were paused for {seconds_text(report.pause_ms / 1_000)}")

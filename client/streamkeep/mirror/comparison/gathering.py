@@ -54,6 +54,8 @@ async def gather(
     old = [each.source for each in wanted.values() if each.source is not None and each.may_grow]
     unmoved = {name for name, each in plans.items() if each.source is not None and not each.is_promoted}
     staying = unmoved - wanted.keys() - {SCHEMAS_TOPIC}  # A mirror of the registry serves its schemas too.
+    letters = {each.queue.dead_letters for each in latest.groups if each.HasField("queue")}
+    staying |= {each for each in letters if not config.selects_topic(each)}  # These may not exist yet.
     facts = Facts(
         config=config,
         plans=plans,
