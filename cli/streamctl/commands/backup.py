@@ -281,6 +281,8 @@ def apply_retention(
     note_findings(deletions)
     if not deletions and not keep:
         note("no record is beyond these limits yet")
+    if keep:
+        note("--keep replaces these limits with -1")
     if dry_run:
         note(f"would {'give up' if keep else 'apply'} {what}")
     else:

@@ -226,7 +226,10 @@ def _of_holds(topics: Sequence[TopicInfo]) -> Iterator[Problem]:
             event, first = _HOLDS.get(cause, _HOLDS[HOLD_RECOVERY])
             step = f"{first}run `streamctl backup apply-retention`"
             if each.mirror.state in MIRROR_STATES:
-                step = "they are mirrors, so run `streamctl backup apply-retention` in their source"
+                step = (
+                    "they are mirrors, so run `streamctl backup apply-retention` in their source, and then "
+                    "see `streamctl mirror status`"
+                )
             held.setdefault((event, step), []).append(each.name)
     for (event, step), names in held.items():
         text = f"is suspended since {event}, so these topics keep every record ({_listed(names)}): {step}"

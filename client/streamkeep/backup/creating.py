@@ -254,6 +254,7 @@ class _Creation:
                 generation=topic.generation,
                 settings=_settings_of(self._described[each.topic]),
                 kafka_configs=self._described[each.topic].kafka_configs,
+                hold_cause=self._described[each.topic].deletion_hold.cause,
                 replication_factor=topic.durability.replicas,
                 min_insync_replicas=topic.durability.min_insync_replicas,
                 pointers=[

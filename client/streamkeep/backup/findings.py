@@ -59,6 +59,12 @@ RETENTION_HELD: Final = Kind(
     "{topics} get retention_ms=-1 and retention_bytes=-1, so that no restored record is deleted; to apply "
     "their retention again, run `{command}`",
 )
+SETTINGS_UNCHECKED: Final = Kind(
+    "settings-unchecked",
+    _WARNING,
+    "{topics} were backed up during the hold of a recovery or a rebuild, which they keep from feature level "
+    "17 on; correct their settings, and then run `streamctl backup apply-retention`",
+)
 TOO_OLD: Final = Kind(
     "deletes-by-age", _WARNING, "retention_ms deletes up to {count} records of {topic}: {ranges}"
 )
@@ -69,6 +75,12 @@ TOO_LARGE: Final = Kind(
 )
 COMPACTION_RESUMES: Final = Kind(
     "compaction-resumes", _WARNING, "compaction deletes all but the latest record of each key in {topics}"
+)
+STAYS_UNLIMITED: Final = Kind(
+    "stays-unlimited",
+    _WARNING,
+    "{topics} have had no limit since the rebuild, so they go on keeping every record, without a notice; set "
+    "their retention or their cleanup policy",
 )
 DELETION_UNKNOWN: Final = Kind("deletion-unknown", _WARNING, "it is unknown what {topics} will delete: {why}")
 SETTING_LEFT: Final = Kind(

@@ -18,12 +18,17 @@ from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_RESTART,
+    HOLD_REBUILD,
+    HOLD_RECOVERY,
     TOPIC_FROZEN,
     TOPIC_MIRROR,
     TOPIC_WRITABLE,
     HeldRetention,
 )
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
+
+_UNCHECKED = (HOLD_RECOVERY, HOLD_REBUILD)
+"""The holds that a restore carries over, because nobody had checked the settings in the backup."""
 
 
 def link_name(backup: BackupInfo, *, latest: bool) -> str:
@@ -113,6 +118,8 @@ def new_topic(
     topic.kafka_configs.update(
         {key: it for key, it in saved.kafka_configs.items() if key not in TOPIC_CONFIGS}
     )
+    if saved.hold_cause in _UNCHECKED:
+        topic.deletion_hold.cause = saved.hold_cause
     mirror = topic.mirror
     mirror.state, mirror.link, mirror.generation = TOPIC_MIRROR, link, saved.generation
     mirror.peer_cluster_id, mirror.peer_topic_id = backup.point.cluster_id, point.topic_id
@@ -157,6 +164,8 @@ def topic_findings(
         left = LOCAL_SETTINGS - TIER_SETTINGS if is_tiered else LOCAL_SETTINGS - {"tier"}
         for key in sorted(left.intersection(saved.settings)):
             yield findings.SETTING_LEFT(topic=name, item=key, value=saved.settings[key])
+        if saved.hold_cause in _UNCHECKED:
+            yield findings.SETTINGS_UNCHECKED(topic=name)
         if name != source:
             yield findings.RENAMED(topic=name)
         if TopicSettings.of(saved.settings).compacts and any(each.end_offset for each in point.partitions):

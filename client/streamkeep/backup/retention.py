@@ -24,7 +24,7 @@ from streamkeep_common.mirroring import skipped_offsets, without_skipped
 from streamkeep_common.settings.topic import DELETE
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE, DeletionHold
+from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, TOPIC_WRITABLE, DeletionHold
 
 
 async def apply_retention(
@@ -57,6 +57,7 @@ async def preview_retention(
     ]
     if keep:
         return found
+    found += (findings.STAYS_UNLIMITED(topic=each.name) for each in held if _is_as_rebuilt(each))
     expired: dict[str, list[Finding]] = {each.name: [] for each in held}
 
     async def look_up(topic: TopicInfo) -> None:
@@ -91,6 +92,11 @@ def _limits(topic: TopicInfo) -> dict[str, str]:
     values = settings_in(topic) | held_limits(topic)
     deletes = DELETE in values["cleanup_policy"]
     return {name: values[name] if deletes else unlimited for name, unlimited in KEEP_EVERYTHING.items()}
+
+
+def _is_as_rebuilt(topic: TopicInfo) -> bool:
+    is_unlimited = _limits(topic) == KEEP_EVERYTHING and settings_in(topic)["cleanup_policy"] == DELETE
+    return is_unlimited and topic.deletion_hold.cause == HOLD_REBUILD
 
 
 def _ending(topic: TopicInfo, *, keep: bool) -> AlterTopicSettings:

@@ -71,11 +71,14 @@ async def create_topics(client: Client, wanted: Sequence[NewTopic], empty: Mappi
 
 
 async def configure(client: Client, topic: TopicInfo, wanted: NewTopic) -> None:
-    """Give a mirror that was once an empty topic the settings of the backup."""
+    """Give a mirror that was once an empty topic the settings and the hold of the backup."""
     own = overrides_in(topic)
     unset = own.keys() - wanted.settings.keys() - LOCAL_SETTINGS
-    if topic.mirror.demotion_epochs and (unset or not dict(wanted.settings).items() <= own.items()):
-        await alter_mirror_settings(client, topic.name, topic.mirror.version, wanted.settings, sorted(unset))
+    hold, has_settings = wanted.deletion_hold, not unset and dict(wanted.settings).items() <= own.items()
+    if topic.mirror.demotion_epochs and not (has_settings and topic.deletion_hold == hold):
+        await alter_mirror_settings(
+            client, topic.name, topic.mirror.version, wanted.settings, sorted(unset), hold=hold
+        )
 
 
 async def _freeze(client: Client, topics: list[TopicInfo], wanted: Sequence[NewTopic]) -> list[TopicInfo]:

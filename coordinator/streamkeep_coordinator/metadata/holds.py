@@ -44,9 +44,9 @@ def hold_after_settings(topic: TopicImage, change: AlterTopicSettings) -> Deleti
 
 def hold_after_mirroring(topic: TopicImage, change: MirrorChange) -> DeletionHold:
     """Return the hold that a change of the topic's mirror state leaves. A failover keeps it."""
-    if change.HasField("held_retention"):
-        return DeletionHold(cause=HOLD_RESTORE, retention=change.held_retention)
     hold, before = topic.hold or DeletionHold(), topic.mirror
+    if change.HasField("held_retention"):
+        return DeletionHold(cause=hold.cause or HOLD_RESTORE, retention=change.held_retention)
     # This is all that `backup apply-retention --keep` of release 0.3.0 sends.
     is_given_up = (
         before is not None

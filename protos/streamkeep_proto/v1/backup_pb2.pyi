@@ -181,6 +181,7 @@ class BackupTopic(_message.Message):
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     MIN_INSYNC_REPLICAS_FIELD_NUMBER: _builtins.int
+    HOLD_CAUSE_FIELD_NUMBER: _builtins.int
     origin_id: _builtins.bytes
     """The id that the topic had in the cluster where it was first created, 16 bytes."""
     generation: _builtins.int
@@ -189,6 +190,8 @@ class BackupTopic(_message.Message):
     """The topic's replication factor; 0 = unknown, because an earlier release made the backup."""
     min_insync_replicas: _builtins.int
     """Its min_insync_replicas in effect, even if that was a default; 0 = unknown."""
+    hold_cause: _metadata_pb2.HoldCause.ValueType
+    """The cause of its hold on deletion. That of a recovery or a rebuild means that `settings` may be wrong."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The settings that differ from the defaults."""
@@ -211,10 +214,11 @@ class BackupTopic(_message.Message):
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         replication_factor: _builtins.int = ...,
         min_insync_replicas: _builtins.int = ...,
+        hold_cause: _metadata_pb2.HoldCause.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "kafka_configs", b"kafka_configs", "min_insync_replicas", b"min_insync_replicas", "origin_id", b"origin_id", "pointers", b"pointers", "replication_factor", b"replication_factor", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "hold_cause", b"hold_cause", "kafka_configs", b"kafka_configs", "min_insync_replicas", b"min_insync_replicas", "origin_id", b"origin_id", "pointers", b"pointers", "replication_factor", b"replication_factor", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

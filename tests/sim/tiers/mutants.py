@@ -1,6 +1,7 @@
 """Tiered storage, broken on purpose. Each mutant is shown the scene that is about its rule."""
 
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from unittest.mock import AsyncMock, patch
 
@@ -22,7 +23,6 @@ from streamkeep_broker.tier import (
 )
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
-from streamkeep_common.image import MAX_FEATURE_LEVEL
 from streamkeep_common.settings import TopicSettings
 from streamkeep_common.tier import names
 from streamkeep_coordinator.metadata import mirrors, tier_pointers, tier_store
@@ -208,7 +208,8 @@ def spread_the_gap():
 
 
 def recover_without_a_hold():
-    return patch.object(force, "HOLD_FEATURE_LEVEL", MAX_FEATURE_LEVEL + 1)
+    rightly = force._safeguards
+    return patch.object(force, "_safeguards", lambda planned: rightly(replace(planned, holds_deletion=False)))
 
 
 def open_logs_without_their_hold():

@@ -216,6 +216,8 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
         tiered = [tier.partitions_table(found.tier)] if found.tier else []
         tables = summary_table(found), partitions_table(found), *tiered, settings_table(found)
         emit(invocation, topic_fields(found), *tables)
+        if found.info.deletion_hold.cause and not invocation.is_data:
+            note("This topic's retention is suspended until you run `streamctl backup apply-retention`.")
 
     query_and_show(invocation, watch_s, lambda cluster: describe_topic(cluster, name), show)
 
