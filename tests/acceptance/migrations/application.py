@@ -58,7 +58,9 @@ class Application:
 
     def _write(self, rng, done):
         with self._database.connect() as connection:
-            while not done.wait(0.02):
+            # The pauses grow, so that a slow machine does not get more work.
+            pauses_s = itertools.count(0.01, 0.005)
+            while not done.wait(next(pauses_s)):
                 with self._between_writes:
                     table, number, region = rng.choice(TABLES), next(self._ids), rng.choice(self._regions)
                     row = f"id = (select id from {table} order by id offset {rng.randrange(80)} limit 1)"
