@@ -35,6 +35,7 @@ class Refused(Exception):
 def rewrite_advice(sink: str) -> str:
     """Return the end of a sentence that says how to make a sink write all its records again."""
     return (
-        f"stop the sink, empty its tables or folders, and run `streamctl connect offsets {sink} --reset`, "
-        "provided that its topics still have all the rows"
+        f"stop the sink, empty its tables or folders, and run `streamctl connect offsets {sink} --reset` "
+        "(with its file instead of its name if `connect run` started it), provided that its topics still "
+        "have all the rows"
     )

@@ -71,7 +71,13 @@ async def test_a_dropped_column_stops_nothing(copy, caplog, later):
     mask = MASK | {"unrelated": ["note"]}
     await copy.run({"id": 1, "ssn": "private"}, transform=mask)
     assert len(await copy.run({"id": 2} | later, transform=mask)) == 2
-    assert "ssn" not in caplog.text
+    assert ("ssn" in caplog.text) == ("age" in later)
+
+
+async def test_a_new_type_does_not_disguise_a_rename(copy):
+    await copy.run({"ssn": 5, "id": 1}, transform=MASK)
+    with pytest.raises(Refused, match="'tax'"):
+        await copy.run({"tax": "5", "id": 2}, transform=MASK)
 
 
 async def test_a_field_is_missed_only_once_every_topic_has_shown_its_columns(cluster, copy, caplog):

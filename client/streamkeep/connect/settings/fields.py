@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from difflib import SequenceMatcher, get_close_matches
+from typing import NamedTuple
 
 from streamkeep.connect.settings.schema import suggestion
 from streamkeep.connect.settings.transforms import Cast, Drop, Mask, Rename, Route, Transform
+
+
+class Escape(NamedTuple):
+    """A masked or dropped column, and the name that it may have now."""
+
+    old: str
+    new: str
+    is_likely: bool
+    """False if the new column has another type, and is where an added column would be."""
 
 
 class FieldRules:
@@ -51,23 +61,22 @@ class FieldRules:
                 present -= each.fields
         return messages
 
-    def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-        """Yield each hidden column that is gone, and the new, visible column of its type that has its place.
+    def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Escape]:
+        """Yield each hidden column that is gone, if a new, visible column has its place.
 
         `before` and `after` have the type of each column, in the table's order.
         """
         old, new = list(before), list(after)
-        unrelated = {
-            name for each in self._transforms if isinstance(each, Mask | Drop) for name in each.unrelated
-        }
-        for _, start, end, new_start, new_end in SequenceMatcher(
-            None, old, new, autojunk=False
-        ).get_opcodes():
+        harmless = self.hidden.union(
+            *(it.unrelated for it in self._transforms if isinstance(it, Mask | Drop))
+        )
+        changes = SequenceMatcher(None, old, new, autojunk=False).get_opcodes()
+        for _, start, end, new_start, new_end in changes:
             for index, name in enumerate(old[start:end]):
                 if name not in self.hidden or name in after:
                     continue
-                # Dropped columns move a renamed one to the left, and added ones come after it.
-                places = new[new_start:new_end][: index + 1]
-                alike = [each for each in places if each not in before and after[each] == before[name]]
-                if alike and alike[-1] not in self.hidden | unrelated:
-                    yield name, alike[-1]
+                # Dropped columns move a renamed one to the left, and added ones come after all others.
+                places = [each for each in new[new_start:new_end][: index + 1] if each not in before]
+                alike = [each for each in places if after[each] == before[name]]
+                if places and (successor := (alike or places)[-1]) not in harmless:
+                    yield Escape(name, successor, bool(alike) or new_end < len(new))

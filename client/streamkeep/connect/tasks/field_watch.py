@@ -11,7 +11,7 @@ from streamkeep.connect.context import Context
 from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import Columns, DecodedRecord, Record
-from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.settings.fields import Escape, FieldRules
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
 from streamkeep.datatypes.values import decode_object
@@ -72,23 +72,24 @@ class FieldWatch:
         for each in layouts:
             key, types = (each.topic, each.table), dict(each.types)
             known = stored.get(key, {"types": {}, "matched": []})
-            for old, new in self._rules.escapes(known["types"], types):
-                if old not in each.aliases:
-                    await self._report_escape(each, old, new)
+            for escape in self._rules.escapes(known["types"], types):
+                if escape.old not in each.aliases:
+                    await self._report_escape(each, escape)
             matched = self._rules.named & {*known["matched"], *types, *each.aliases}
             stored[key] = {"types": types, "matched": sorted(matched)}
         if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
             await store.write(changed)
         await self._report_unmatched(stored)
 
-    async def _report_escape(self, columns: Columns, old: str, new: str) -> None:
+    async def _report_escape(self, columns: Columns, escape: Escape) -> None:
+        old, new, is_likely = escape
         problem = (
             f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its place. "
             f"If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its `unrelated`"
         )
-        if columns.table:
+        # Files and schemas can be of several kinds, so their field may merely be absent.
+        if columns.table and is_likely:
             raise Refused(problem)
-        # Files and schemas can be of several kinds, so the field may merely be absent.
         await self._context.notices.post(f"column:{new}", problem)
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:

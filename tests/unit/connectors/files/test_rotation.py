@@ -146,3 +146,13 @@ async def test_a_link_to_a_listed_file_and_a_hole_are_explained(inbox, caplog):
     await inbox.read()
     assert "copytruncate" in inbox.errors[0]
     assert "'current.jsonl' is a link" in caplog.text
+
+
+@pytest.mark.parametrize(("name", "pack"), [("b.csv", bytes), ("b.csv.gz", gzip.compress)])
+@pytest.mark.parametrize(("pattern", "rows"), [("*", [7, 1, 2]), ("a.csv", [7])])
+async def test_a_delivery_that_begins_like_a_replaced_one_is_no_rotation(inbox, *, name, pack, pattern, rows):
+    inbox.write("a.csv", "n\n1\n")
+    await inbox.read()
+    inbox.write(name, pack(b"n\n1\n2\n"))
+    inbox.write("a.csv", "n\n7\n")
+    assert [row["n"] for row in await inbox.read(pattern=pattern)] == rows

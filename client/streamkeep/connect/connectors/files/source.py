@@ -181,7 +181,7 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
     def _steps(self, scanner: Scanner) -> Iterator[Step]:
         files, selection = self._list()
         yield from scanner.scan(files, selection, _now_s())
-        if files:  # an empty folder may be a volume that is not mounted
+        if not selection.is_empty:  # an empty folder may be a volume that is not mounted
             yield from scanner.forget(
                 _now_s() - (0 if self.context.once else _FORGET_AFTER_S), self.pattern, selection
             )

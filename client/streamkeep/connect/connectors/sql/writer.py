@@ -254,8 +254,9 @@ class Writer:
         if members := wider_key(table, entries, self._settings):
             self.notices[f"key:{table.name}"] = (
                 f"records have the key {members}, but the table {table.name} has the key {list(table.key)}, "
-                "so they can replace or delete each other's rows. Give the table, and the setting `key` if "
-                f"it is set, the records' key. Then {rewrite_advice(self._context.name)}"
+                "so they can replace or delete each other's rows. Let the sink catch up, and give the "
+                "records' key to the table, and to the setting `key` if it is set. Then have the source "
+                "write all rows again (for `postgres`, with `connect recopy`), and dismiss this notice"
             )
 
     def _fitted(

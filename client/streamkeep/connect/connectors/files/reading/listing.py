@@ -98,6 +98,11 @@ class Selection:
             return ""
         return self._format or format_by_name(name)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no file to read, not even an empty one."""
+        return not any(map(self.format_of, self._paths))
+
     def exists(self, name: str) -> bool:
         return name in self._paths
 

@@ -6,6 +6,7 @@ compressed, or if its name now belongs to another file.
 
 from __future__ import annotations
 
+import logging
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -22,6 +23,8 @@ from streamkeep.connect.connectors.files.reading.progress import (
     match_files,
 )
 from streamkeep_common.limits import MIB
+
+log = logging.getLogger(__name__)
 
 _COARSEST_TIME_NS = 2 * 10**9
 
@@ -77,12 +80,19 @@ class Search:
             candidates = [] if _is_compressed(entry.name) else compressed
             for file in oldest_first if self._selection.exists(entry.name) else candidates:
                 if file in self._free and self._is_copy(file, entry):
+                    if not _is_named_after(file, entry):
+                        log.warning(
+                            "%r begins as %r did, and is taken for its rotation", file.name, entry.name
+                        )
                     self._claim(key, file)
                     break
 
     def _is_copy(self, file: File, entry: Progress) -> bool:
         is_older = file.signature.modified_ns < entry.signature.modified_ns - _COARSEST_TIME_NS
         if is_older or file.name == entry.name:
+            return False
+        is_log = entry.has_grown or self._selection.format_of(entry.origin or entry.name) == "jsonl"
+        if not (is_log or _is_named_after(file, entry)):
             return False
         # A copy is made before its original is replaced, and does not itself replace a delivery.
         is_delivery = entry.replaced or file.name in self._names
@@ -153,6 +163,12 @@ def _origin(file: File, entry: Progress) -> str:
     is_first_rotation = _series(file.name, entry.name) and not _series(file.name, entry.origin)
     origin = entry.name if is_first_rotation else entry.origin or entry.name
     return "" if origin == file.name else origin
+
+
+def _is_named_after(file: File, entry: Progress) -> bool:
+    """Return whether the file's name contains the old name's stem, apart from a rotation's number."""
+    stem = re.sub(r"\.\d+$", "", _stem(entry.origin or entry.name))
+    return re.search(rf"(^|[/._-]){re.escape(stem)}($|[._-])", file.name) is not None
 
 
 def _series(name: str, origin: str) -> str | None:

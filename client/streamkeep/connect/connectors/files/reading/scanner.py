@@ -105,7 +105,7 @@ class Scanner:
             problem = (
                 f"{name!r} was replaced, and any lines that it had after line {lines} are unread. {advice}"
             )
-            if progress.has_grown:
+            if progress.has_grown and not progress.table:  # CSV files are often delivered again.
                 self.losses[name] = problem
             else:
                 log.warning("%s", problem)
