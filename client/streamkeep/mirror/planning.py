@@ -302,6 +302,8 @@ def _concerns_link(config: LinkConfig, acl: Acl) -> bool:
     if not acl.prefix and acl.name != WILDCARD:
         return config.selects_topic(acl.name) if is_topic else config.selects_group(acl.name)
     prefix = acl.name if acl.prefix else ""
+    if is_topic and SCHEMAS_TOPIC.startswith(prefix) and config.selects_topic(SCHEMAS_TOPIC):
+        return True
     for pattern in config.topics if is_topic else config.groups:
         head, wildcard, _ = pattern.partition(WILDCARD)
         if head.startswith(prefix) or (wildcard and prefix.startswith(head)):

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from streamkeep import Acl
-from streamkeep.mirror import MirrorOperationError, planning
+from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError, planning
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
@@ -20,6 +20,14 @@ V1, V2, V3 = avro("R", "a"), avro("R", "b"), avro("R", "c")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_an_id_never_has_two_meanings(seed):
     assert story.run_seed(seed).counts["registered"]
+
+
+@pytest.mark.parametrize(("name", "prefix"), [("__schemas", False), ("__schemas", True), ("__", True)])
+def test_the_rules_on_the_topic_go_with_it_although_the_file_does_not_name_it(name, prefix):
+    config = LinkConfig(name="dr", source=Endpoint("east:1"), destination=Endpoint("west:1"), topics=("t",))
+    rule = Acl("User:registry", "write", "topic", name, prefix=prefix)
+    assert planning.acls_of_link(config, [rule]) == {rule}
+    assert not planning.acls_of_link(replace(config, exclude_topics=("__schemas",)), [rule])
 
 
 @in_two_regions
