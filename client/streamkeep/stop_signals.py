@@ -17,7 +17,7 @@ from typing import Any
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.platforms import at_fork
 
-_DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
+_DEFAULTS: list[object] = [signal.SIG_DFL, signal.default_int_handler]
 _STOPS = (signal.SIGINT, signal.SIGTERM)
 _COUNTED = [each for each in signal.Signals if each.name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")]
 """The signals with which a terminal or a supervisor ends a program."""
@@ -25,6 +25,7 @@ _COUNTED = [each for each in signal.Signals if each.name in ("SIGINT", "SIGTERM"
 _logger = get_logger(__name__)
 _replaced: dict[int, Any] = {}
 """The earlier handler of each signal that this module is handling."""
+_handled: set[int] = set()
 _forking = threading.local()
 
 
@@ -49,13 +50,28 @@ def handling_signals(
         while numbers:
             _restore(numbers.pop())
 
+    def handle(number: int, _frame: FrameType | None) -> None:
+        _handled.add(number)
+        on_signal(number)
+
     try:
         for number in list(numbers):
             _replaced[number] = signal.getsignal(number)
-            signal.signal(number, lambda caught, _frame: on_signal(caught))
+            signal.signal(number, handle)
         yield restore
     finally:
         restore()
+
+
+def replace_default(number: int, handler: Callable[..., None]) -> None:
+    """Install a handler that gives way to a run's, and is not taken for the program's own."""
+    _DEFAULTS.append(handler)
+    signal.signal(number, handler)
+
+
+def has_run_handled(number: int) -> bool:
+    """Return whether a run's handler has got this signal. It may have restored the earlier one since."""
+    return number in _handled
 
 
 class _Counter:

@@ -99,9 +99,7 @@ with Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
         pending = producer.send(topic, b"%d" % number)
         child = os.fork()
         if not child:
-            def new():
-                with Consumer(bootstrap) as own:
-                    own.partitions_for(topic)
+            new = lambda: Consumer(bootstrap)
             for call in (lambda: producer.send(topic, b"-"), producer.flush, lambda: next(consumer), new):
                 try:
                     call()

@@ -202,7 +202,7 @@ class Session:
             return [
                 [name]
                 for name, it in rich.items()
-                if it.name == misfit.field and it.origin == "inferred" and name not in self._as_text
+                if it.name == misfit.field and it.depends_on_sample and name not in self._as_text
             ]
         if self._as_text or not _TYPE_ERROR.search(error.message):
             return []
@@ -455,7 +455,7 @@ class Session:
             for number, each in enumerate(types, 1)
         )
         fields = (it for table in self._in_views.values() for it in fields_of(table).values())
-        may_misfit = any(it.as_text and it.origin == "inferred" for it in fields)
+        may_misfit = any(it.as_text and it.depends_on_sample for it in fields)
         held_bytes = self._options.held_bytes if may_misfit and not all(map(_PLAIN.fullmatch, types)) else 0
         chunks = self._chunks(relation.project(", ".join(cells)), held_bytes)
         return Result(relation.columns, types, is_numeric, chunks)

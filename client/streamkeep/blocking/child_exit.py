@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 import threading
 from collections.abc import Callable
 
+from streamkeep.stop_signals import has_run_handled, replace_default
 from streamkeep_common.forks import is_forked
+from streamkeep_common.platforms import IS_UNIX, at_fork, has_gevent_threads
 
 _LAST = -1_000
 """The priority that puts a finalizer after those of the application."""
@@ -30,9 +34,23 @@ class ChildExit:
             util.Finalize(None, self._on_return, exitpriority=_LAST)
             # A fork server's child discards the finalizers from the import of its program.
             util.register_after_fork(self, ChildExit.watch)
+            self._watch_pool()
         if signals := sys.modules.get("celery.signals"):
             signals.worker_process_shutdown.disconnect(self._on_shutdown)  # so that it comes last
             signals.worker_process_shutdown.connect(self._on_shutdown)
+
+    def _watch_pool(self) -> None:
+        """In a worker of a `multiprocessing.Pool`, also call `work` on an otherwise unhandled SIGTERM."""
+        worker = sys.modules["multiprocessing"].current_process()
+        if (
+            IS_UNIX
+            and type(worker).__module__.startswith("multiprocessing.")  # Celery's have the same names.
+            and "PoolWorker" in worker.name
+            and threading.current_thread() is threading.main_thread()
+            and not has_gevent_threads()
+            and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+        ):
+            _Termination(self._work).install()
 
     def _on_shutdown(self, **_details: object) -> None:
         self._work()
@@ -50,3 +68,43 @@ class ChildExit:
         for thread in threads:
             thread.join()
         self._work()
+
+
+class _Termination:
+    """Calls `work` and exits on SIGTERM, with which `with Pool()` ends its idle workers.
+
+    Python runs no handler while the main thread is stuck in C, and such a worker must still end. So a thread
+    waits for the signal too.
+    """
+
+    def __init__(self, work: Callable[[], None]) -> None:
+        self._work = work
+        self._reading, self._writing = os.pipe()
+
+    def install(self) -> None:
+        os.set_blocking(self._writing, False)  # type: ignore[attr-defined, unused-ignore]
+        if (earlier := signal.set_wakeup_fd(self._writing)) != -1:  # The program's event loop needs it.
+            signal.set_wakeup_fd(earlier)
+        replace_default(signal.SIGTERM, self._exit)
+        at_fork(after_in_child=self._uninstall)
+        threading.Thread(target=self._wait, name="streamkeep-termination", daemon=True).start()
+
+    def _uninstall(self) -> None:
+        if (current := signal.set_wakeup_fd(-1)) != self._writing:
+            signal.set_wakeup_fd(current)
+        if self._is_installed():
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    def _is_installed(self) -> bool:
+        return signal.getsignal(signal.SIGTERM) == self._exit
+
+    def _wait(self) -> None:
+        while numbers := os.read(self._reading, 64):
+            if signal.SIGTERM in numbers and self._is_installed() and not has_run_handled(signal.SIGTERM):
+                self._exit()
+
+    def _exit(self, *_details: object) -> None:
+        try:
+            self._work()
+        finally:
+            os._exit(128 + signal.SIGTERM)

@@ -19,6 +19,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 from streamkeep.blocking.child_exit import ChildExit, is_child
 from streamkeep.blocking.latch import Latch
 from streamkeep.blocking.loop_call import call_on
+from streamkeep.blocking.uwsgi_options import warn_of_uwsgi_options
 from streamkeep_common import client_log
 from streamkeep_common.forks import never_finalize, this_process
 from streamkeep_common.platforms import (
@@ -101,6 +102,7 @@ class _LoopThread:
         # Creating a loop logs a message. On the starting thread, its handler could call the SDK again.
         try:
             self.loop = self._new_loop()
+            warn_of_uwsgi_options()
         except Exception as error:
             self._failure = error
             return

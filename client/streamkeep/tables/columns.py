@@ -16,7 +16,14 @@ import pyarrow as pa
 from streamkeep.consumer.records import Headers
 from streamkeep.datatypes.arrow_values import arrow_type
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Origin
-from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type, published_types
+from streamkeep.datatypes.declarations import (
+    MAX_DECIMAL_DIGITS,
+    NULL,
+    TEXT,
+    ColumnType,
+    parse_type,
+    published_types,
+)
 from streamkeep.datatypes.inference import Shape
 from streamkeep.datatypes.values import encode
 from streamkeep.tables.formats import Formats
@@ -48,6 +55,12 @@ class Field:
     as_text: Field | None = None
     is_stored_text: bool = False
     notice: Notice | None = None
+
+    @property
+    def depends_on_sample(self) -> bool:
+        """Whether the sample has decided the type, or the scale of a decimal published without one."""
+        is_widest = self.type.size is not None and self.type.size[0] == MAX_DECIMAL_DIGITS
+        return self.origin == "inferred" or (self.origin == "known" and is_widest)
 
     @property
     def arrow_type(self) -> pa.DataType:

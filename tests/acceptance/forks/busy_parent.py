@@ -10,6 +10,8 @@ from streamkeep.blocking import Producer
 from streamkeep.security import ClientSecurity
 from tests.acceptance.forks.app import TOPIC, producer
 
+AT_ONCE = 8
+
 
 def send_with_new_producer(value):
     tls = ClientSecurity.from_environment(os.environ).tls
@@ -31,23 +33,24 @@ def child(number):
         send_with_new_producer(b"child %d" % number)
 
 
-def exit_code_of(number):
-    """Every fourth child ends by shutting its interpreter down, which collects what it has inherited."""
-    if number % 4:
+def start(number):
+    """Every eighth child ends by shutting its interpreter down, which collects what it has inherited."""
+    if number % AT_ONCE:
         process = multiprocessing.get_context("fork").Process(target=child, args=[number])
         process.start()
-        process.join()
-        return process.exitcode
+        return lambda: process.join() or process.exitcode
     if not (pid := os.fork()):
         sys.exit(child(number))
-    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    return lambda: os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
 ended, sent = threading.Event(), []
 sender = threading.Thread(target=keep_sending, daemon=True)
 sender.start()
-for each in range(int(sys.argv[1])):
-    assert (code := exit_code_of(each)) == 0, f"child {each} ended with {code}"
+numbers = range(int(sys.argv[1]))
+for first in numbers[::AT_ONCE]:
+    waits = [start(each) for each in numbers[first : first + AT_ONCE]]
+    assert not any(codes := [wait() for wait in waits]), f"the children from {first} on ended with {codes}"
 ended.set()
 sender.join()
 print(len(sent))

@@ -137,11 +137,11 @@ def judge(name, cluster, home, rounds):
                 cluster.kill_broker(cluster.leader(topic))
                 server.replace_workers()
                 server.go_on()
-                cluster.restore()
+                cluster.restore(timeout_s=TIMEOUT_S)
         server.stop()
     answers, stored = server.answers(), Counter(each.value for each in cluster.records(topic))
     assert not [value for value, copies in stored.items() if copies > 1], "records were repeated"
     assert not answers.keys() - stored.keys(), f"records were lost\n{server.log()[-4_000:]}"
     assert any(value.startswith(b"loaded") for value in stored), "the parent's record was lost"
-    assert "Traceback" not in server.log(), server.log()
+    assert "Traceback" not in server.log() and "needs --" not in server.log(), server.log()
     return f"{len(answers)} requests in {len(set(answers.values()))} workers, each stored once"

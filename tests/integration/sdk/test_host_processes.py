@@ -153,12 +153,37 @@ if __name__ == "__main__":
     assert stored_by(program) == ["dropped", "global", "late"]
 
 
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_the_end_of_a_pools_block_delivers_and_still_ends_a_stuck_worker(stored_by, method):
+    program = f"""
+producer = Producer(bootstrap)
+producer.start()
+
+def send(value):
+    producer.send(topic, value)
+
+def get_stuck():
+    send(b"stuck")
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    ctypes.CDLL(None).sleep(100)
+
+if __name__ == "__main__":
+    producer.partitions_for(topic)
+    with Consumer(bootstrap) as consumer, multiprocessing.get_context({method!r}).Pool(2) as pool:
+        pool.apply_async(get_stuck)
+        consumer.assign([(topic, 0)])
+        next(consumer)
+        pool.map(send, [b"a"] * 10)
+"""
+    assert stored_by(program) == ["a"] * 10 + ["stuck"]
+
+
 def test_without_the_extra_the_error_names_it(stored_by):
     program = """
 with Producer(bootstrap) as producer:
     producer.send(topic, b"parent")
     send = lambda: producer.send(topic, b"-")
-    in_child(lambda: refused("streamkeep[fork]", send, send, Admin(bootstrap).list_topics))
+    in_child(lambda: refused("streamkeep[fork]", send, send, lambda: Admin(bootstrap)))
 """
     assert stored_by(program, WITHOUT_EXTRA) == ["parent"]
     assert not stored_by("refused('streamkeep[fork]', Producer(bootstrap).start)", GEVENT + WITHOUT_EXTRA)

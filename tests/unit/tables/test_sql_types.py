@@ -97,6 +97,14 @@ def test_the_advice_for_numbers_in_text_mends_the_answer(session_of):
     assert run("select max(p) from TOPIC") == [("100.00",)]
 
 
+def test_a_published_decimal_with_more_digits_than_the_sample_is_read_as_text(cluster, client, tmp_path):
+    values = [b'{"v": "%s"}' % (b"9.125" if each == 13_337 else b"8.80") for each in range(30_000)]
+    put(client, topic := cluster.topic(), values, headers=[[("streamkeep.types", b"v=decimal")]] * 30_000)
+    with Session(client, [topic], Options(str(tmp_path))) as session:
+        assert rows(session, f'select max(v::double) from "{topic}"') == [("9.125",)]
+        assert "read v as text" in session.warnings()[0]
+
+
 def test_queries_that_take_times_and_objects_for_text_still_run(session_of):
     session, run = session_of([b'{"paid": "2024-03-25T08:00:00Z", "s": {"x": "a"}, "l": [1]}'])
     assert run("select s->>'x', s.x, l->>0 from TOPIC where paid < '2024-03-25 09:00'") == [("a", "a", "1")]

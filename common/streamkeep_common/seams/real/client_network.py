@@ -23,6 +23,8 @@ class ClientNetwork:
 
     def __init__(self, tls: TlsContexts | None = None) -> None:
         self._tls = tls
+        if is_forked() and f"{__package__}.network" in sys.modules and not find_spec("h2"):
+            _grpcio()  # This raises at once if the parent has connected.
 
     def dial(self, address: str) -> Channel:
         if _uses_http2():
