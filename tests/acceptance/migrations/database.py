@@ -21,6 +21,7 @@ from click.testing import CliRunner
 import streamkeep
 from streamctl.main import cli
 from streamkeep.connect import testing
+from streamkeep.connect.connectors.postgres import source
 from streamkeep.testing import Cluster
 from tests.acceptance.migrations.application import TABLES, Application
 from tests.connectors.postgres_server import PostgresServer
@@ -157,6 +158,7 @@ def main():
     parser.add_argument("--seed", type=int, default=1, help=f"of the first sequence of {SEQUENCE} migrations")
     options = parser.parse_args()
     logging.disable(logging.WARNING)
+    source.CONFIRM_INTERVAL_S = 0.1  # A run may wait this long to learn that it has caught up.
     with PostgresServer() as server:
         sequences = enumerate(range(options.migrations, 0, -SEQUENCE), options.seed)
         repairs = sum(run_sequence(server, seed, min(left, SEQUENCE)) for seed, left in sequences)

@@ -57,6 +57,10 @@ class Watcher:
         names = set[str]()
         for table, definition in tables.items():
             columns = self._checked_columns(table, definition.attributes)
+            old = self.histories.get(table.topic)
+            replaced = old.columns if old and old.oid != table.oid else ()
+            if warning := renames.check_swap(table.label, replaced, columns, self._rules):
+                await self._context.notices.post(f"{table.label}:hidden", warning)
             names.update(name for each in columns if each.is_sent for name in each.names)
         rules = FieldRules(self._context.transforms)
         if unmatched := rules.unmatched(ENVELOPE_FIELDS if self._has_envelope else names):
@@ -131,8 +135,6 @@ class Watcher:
         old = self.histories.get(table.topic)
         columns = renames.merged(old.columns if old and old.oid == table.oid else (), present)
         renames.check_catalog(table.label, columns, self._rules)
-        if old and old.oid != table.oid:
-            renames.check_swap(table.label, old.columns, present, self._rules)
         return columns
 
     def _advanced(
