@@ -109,4 +109,5 @@ async def _search(trial, cluster, data):
             reply = await asyncio.to_thread(visitor.post, "/search", topic=data.topic, value="missing")
             page = json.loads(reply.text.splitlines()[-1])["html"]
             usage.remark = " ".join(re.sub("<[^>]*>", " ", page).split())
-    assert re.match(f"Search complete: 0 found.* {data.records:,} |Partial result: 0 found", usage.remark)
+    incomplete = "Partial result: 0 found|The search was stopped .* matches may be missing"
+    assert re.match(f"Search complete: 0 found.* {data.records:,} |{incomplete}", usage.remark), usage.remark
