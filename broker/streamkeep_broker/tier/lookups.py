@@ -5,37 +5,34 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.segment.files import MAX_OFFSET
 from streamkeep_broker.tier.blocks import may_be_later
 from streamkeep_broker.tier.downloads import Wake
-from streamkeep_broker.tier.remote_log import epoch_end
-from streamkeep_broker.tier.state import SETTLED
+from streamkeep_broker.tier.remote_log import RemoteLog, epoch_end
+from streamkeep_broker.tier.replica import Replica
 from streamkeep_common.errors import (
     OffsetNotAvailableError,
     OffsetOutOfRangeError,
 )
 from streamkeep_common.records.frame import FrameHeader, unpack_header
 
-if TYPE_CHECKING:
-    from streamkeep_broker.tier.partition_tier import PartitionTier
-
 
 class Lookups:
     """The lookups of one replica. They use the bucket only if its log and the pointer cannot answer."""
 
-    def __init__(self, tier: PartitionTier) -> None:
-        self._tier = tier
-        self._log = tier.log
-        self._remote = tier.remote
+    def __init__(self, replica: Replica, remote: RemoteLog, *, is_settled: Callable[[], bool]) -> None:
+        self._replica = replica
+        self._log = replica.log
+        self._remote = remote
+        self._is_settled = is_settled
         self._records_end: dict[tuple[int, int], int] = {}
 
     def known_epoch_end(self, leader_epoch: int) -> EpochEnd:
         """Like `epoch_end`, but raise NotReadyError instead of waiting."""
-        return self._epoch_end(leader_epoch, self._tier.replica.wake_readers)
+        return self._epoch_end(leader_epoch, self._replica.wake_readers)
 
     async def epoch_end(self, leader_epoch: int) -> EpochEnd:
         """Like `PartitionLog.epoch_end`, for the whole partition."""
@@ -49,7 +46,7 @@ class Lookups:
         local, last_epoch = self._log.epoch_end(leader_epoch), self._remote.pointer.last_epoch
         if local.epoch:
             return local
-        if self._tier.state in SETTLED and 0 < last_epoch <= leader_epoch:
+        if self._is_settled() and 0 < last_epoch <= leader_epoch:
             return EpochEnd(last_epoch, local.end_offset)
         return epoch_end(self._remote.manifest(wake), self._log, leader_epoch)
 
@@ -58,7 +55,7 @@ class Lookups:
 
         The answer is kept, because monitors ask an idle partition again and again.
         """
-        question = self._tier.replica.leader_epoch, end_offset
+        question = self._replica.leader_epoch, end_offset
         if question not in self._records_end:
             while end_offset > self._only_uploaded().start:
                 read = partial(self._header_before, end_offset)

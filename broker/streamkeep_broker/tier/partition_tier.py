@@ -7,12 +7,12 @@ from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.manager import LogManager
-from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.read import LogSlice, segment_number
 from streamkeep_broker.log.segment.files import MAX_OFFSET
 from streamkeep_broker.tier.downloads import NotReadyError, Wake
 from streamkeep_broker.tier.lookups import Lookups
 from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.replica import Replica
 from streamkeep_broker.tier.state import (
     ONLY_ON_DISK,
     SETTLED,
@@ -40,36 +40,6 @@ RECHECK_S = 15.0
 MAX_DAMAGES = 16
 
 _UNLESS_UNTIERED = " or, if the topic was never tiered, set tier=off"
-
-
-class Leadership(Protocol):
-    """What a leader knows of its followers' logs."""
-
-    @property
-    def latest_follower_start(self) -> int: ...
-
-    @property
-    def expects_followers(self) -> bool: ...
-
-
-class Replica(Protocol):
-    """The parts of a `Partition` that tiered storage uses."""
-
-    log: PartitionLog
-    leader_epoch: int
-    is_truncating: bool
-
-    @property
-    def leads(self) -> bool: ...
-
-    @property
-    def leadership(self) -> Leadership | None: ...
-
-    def start_moved(self) -> None:
-        """Tell the followers and readers that the partition's start has moved."""
-        ...
-
-    def wake_readers(self) -> None: ...
 
 
 class Deletion(Protocol):
@@ -132,7 +102,7 @@ class PartitionTier:
         self.log = replica.log
         self.remote = remote
         self.state = TierState.LOCAL
-        self.lookups = Lookups(self)
+        self.lookups = Lookups(replica, remote, is_settled=lambda: self.state in SETTLED)
         self.note: TierNote | None = None
         """What the log's directory records about the bucket."""
         self.reported_gap = range(0)

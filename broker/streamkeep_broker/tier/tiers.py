@@ -17,9 +17,10 @@ from streamkeep_broker.log.partition_log import Key
 from streamkeep_broker.tier.audit import Auditor
 from streamkeep_broker.tier.commits import Commits, Coordinator
 from streamkeep_broker.tier.downloads import Downloads
-from streamkeep_broker.tier.partition_tier import PartitionTier, Replica
+from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.pointers import Pointers
 from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.replica import Replica
 from streamkeep_broker.tier.state import SETTLED
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.sweeper import Sweeper
