@@ -156,3 +156,39 @@ async def test_a_delivery_that_begins_like_a_replaced_one_is_no_rotation(inbox, 
     inbox.write(name, pack(b"n\n1\n2\n"))
     inbox.write("a.csv", "n\n7\n")
     assert [row["n"] for row in await inbox.read(pattern=pattern)] == rows
+
+
+async def read_with_notices(inbox):
+    source = inbox.source(path=str(inbox.folder / "app.jsonl"), once=True)
+    return await inbox.read(source), await source.context.notices.subjects()
+
+
+@pytest.mark.parametrize("rotate", [rename, copy_and_truncate, compress])
+@pytest.mark.parametrize("name", ["app.2024-03-25_00.jsonl", "app_1.jsonl", "2024-03-25T10-app.jsonl"])
+@pytest.mark.parametrize("later", [[], [2]])
+async def test_a_log_that_was_rotated_before_it_was_read_gets_a_notice(inbox, caplog, *, rotate, name, later):
+    log(inbox, "1\n")
+    rotate(inbox, name)
+    log(inbox, "2\n" * len(later))
+    assert await read_with_notices(inbox) == (later, ["rotated:app.jsonl"])
+    assert name in caplog.text
+    next(inbox.folder.glob(f"{name}*")).rename(inbox.folder / "app.jsonl.1")
+    assert await read_with_notices(inbox) == ([1], [])
+
+
+@pytest.mark.parametrize("rotate", [rename, copy_and_truncate, compress])
+async def test_a_second_rotation_with_a_date_as_its_prefix_gets_a_notice(logs, caplog, rotate):
+    for number in (3, 4):
+        log(logs, f"{number}\n")
+        rotate(logs, f"2024-03-0{number}.app.jsonl")
+    log(logs, "5\n")
+    assert await read_with_notices(logs) == ([3, 5], ["rotated:app.jsonl"])
+    assert "2024-03-04.app.jsonl" in caplog.text
+    assert await read_with_notices(logs) == ([], [])
+
+
+async def test_other_logs_and_a_copy_in_progress_get_no_notice(logs):
+    log(logs, "1\n", "app.1.jsonl")
+    for name in ("app2.jsonl", "app.errors.1.jsonl", "2024.webapp.jsonl", "app.1.csv"):
+        log(logs, "9\n", name)
+    assert await read_with_notices(logs) == ([], [])

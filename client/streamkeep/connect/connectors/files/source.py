@@ -133,15 +133,22 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
             await asyncio.sleep(wait_s)
             steps = self._steps(self._scanner)
             while batch := await asyncio.to_thread(self._next_batch, steps):
-                while self._scanner.losses:
-                    name, problem = self._scanner.losses.popitem()
-                    await self.context.notices.post(f"file:{name}", problem, is_new=True)
+                await self._post_notices(self._scanner)
                 yield batch
+            await self._post_notices(self._scanner)
             if not (once and self._scanner.waiting):
                 return
         log.warning(
             "files still being written will be finished by the next run: %r", _names(self._scanner.waiting)
         )
+
+    async def _post_notices(self, scanner: Scanner) -> None:
+        while scanner.losses:
+            name, problem = scanner.losses.popitem()
+            await self.context.notices.post(f"file:{name}", problem, is_new=True)
+        while scanner.suspicions:
+            name, problem = scanner.suspicions.popitem()
+            await self.context.notices.post(f"rotated:{name}", problem)
 
     def _require_path(self) -> None:
         self.context.policy.checked_file(str(self._root))

@@ -103,6 +103,13 @@ class Selection:
         """Whether there is no file to read, not even an empty one."""
         return not any(map(self.format_of, self._paths))
 
+    @property
+    def only_name(self) -> str | None:
+        """The file's name, if `path` or `pattern` names a single one."""
+        if self._only:
+            return _printable(self._only)
+        return None if re.search(r"[*?\[]", self._pattern) else self._pattern
+
     def exists(self, name: str) -> bool:
         return name in self._paths
 
@@ -112,9 +119,11 @@ class Selection:
         files = (self._file(name, each) for name, each in formats.items() if each)
         return in_order(filter(None, files)), sorted(name for name, each in formats.items() if not each)
 
-    def others(self) -> Iterator[File]:
+    def others(self, names: re.Pattern[str] | None = None) -> Iterator[File]:
         """Yield the files that are not selected, but that the worker may read. They have no format."""
         for name, path in self._paths.items():
+            if names and not names.fullmatch(name):
+                continue
             if not (self.format_of(name) or _is_ignored(path.name) or path.is_symlink()):
                 with suppress(Refused):
                     if self._only:

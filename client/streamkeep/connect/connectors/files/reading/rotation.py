@@ -156,6 +156,27 @@ def possible_copies(files: list[File], new: set[File]) -> set[File]:
     return {file for file in new if any(may_be_copy(file, it) for it in relatives(file) if it != file)}
 
 
+def unread_rotations(files: list[File], entries: Mapping[str, Progress], selection: Selection) -> list[str]:
+    """Return the names beside `files` that are the only selected name with a number or a date, unless they
+    are older than what was read. Nothing else links such a file to the log, so it may be another program's.
+    """
+    if not (name := selection.only_name):
+        return []
+    suffix, number = PurePosixPath(name).suffix, r"\d[\dTZ_.:+-]*"
+    stem = re.escape(name.removesuffix(suffix))
+    names = re.compile(rf"({number}{stem}|{stem}[._-]{number}){re.escape(suffix)}(\.(gz|zip|bz2|xz|zst))?")
+    since_ns = max((each.signature.modified_ns for each in entries.values()), default=0)
+    read, head_of = {file.name.removesuffix(".gz") for file in files}, cache(_head_of)
+    return sorted(
+        other.name
+        for other in selection.others(names)
+        if other.name.removesuffix(".gz") not in read
+        and other.signature.modified_ns >= since_ns
+        # A rotation that is in progress has a copy of a file that is read.
+        and not any(head_of(file).startswith(head_of(other)) or file.has_rotated() for file in files)
+    )
+
+
 def _origin(file: File, entry: Progress) -> str:
     """Return the name under which a file was written, or "" if it still has that name."""
     if file.name == entry.name:

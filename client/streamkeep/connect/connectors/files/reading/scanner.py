@@ -18,7 +18,7 @@ from streamkeep.connect.connectors.files.reading.listing import (
     signature_of,
 )
 from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress
-from streamkeep.connect.connectors.files.reading.rotation import Search, possible_copies
+from streamkeep.connect.connectors.files.reading.rotation import Search, possible_copies, unread_rotations
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.connect.connectors.files.reading.text_reader import TextReader
 from streamkeep_common.limits import MIB
@@ -58,10 +58,17 @@ class Scanner:
         """
         self.losses: dict[str, str] = {}
         """A notice for each file that is gone with lines that may be unread. The caller empties it."""
+        self.suspicions: dict[str, str] = {}
+        """A notice for a log that may have rotations that are not read. The caller empties it."""
 
     def scan(self, files: list[File], selection: Selection, now_s: float) -> Iterator[Step]:
         """Yield the new rows of `files`. Data that may still be half-written is left for a later scan."""
         files, keys = Search(files, self._entries, selection).run()
+        if (name := selection.only_name) and (unread := unread_rotations(files, self._entries, selection)):
+            self.suspicions[name] = (
+                f"{name!r} may have been rotated to files that are not read. To have one read, give it a "
+                f"free name such as {name + '.1'!r}, uncompressed or in gzip: {unread}"
+            )
         since = self._unchanged_since
         self._unchanged_since = {
             file: since.get(file, min(now_s, file.signature.modified_ns / 1e9)) for file in files
