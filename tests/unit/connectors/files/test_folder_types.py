@@ -160,3 +160,35 @@ def test_the_query_for_current_rows_survives_added_partitions_and_a_recreated_to
     (query,) = [each.text for each in blocks(GUIDE) if each.kind == "sql"]
     rows = duckdb.sql(query.replace("s3://lake/raw", str(tmp_path))).select("_key, n").fetchall()
     assert sorted(rows) == [("copied", 4), ("moved", 2), ("stayed", 3)]
+
+
+def prices_by_recipe(library):
+    if library == "duckdb":
+        (query,) = [each.text for each in blocks(GUIDE) if each.kind == "sql"]
+        table = duckdb.sql(query.replace("s3://lake/raw", "lake"))
+    else:
+        (recipe,) = [each.text for each in blocks(GUIDE) if f"import {library}" in each.text]
+        exec(recipe, names := {})
+        table = names["orders"]
+    rows = sorted(pa.table(table).select(["_offset", "price"]).to_pylist(), key=lambda row: row["_offset"])
+    return [row["price"].rstrip("0") for row in rows]
+
+
+@pytest.mark.parametrize("misfit", ["0." + "3" * 20, "NaN"])
+@pytest.mark.parametrize("columns", [{}, {"price": "text"}])
+@pytest.mark.parametrize("partition", [0, 2])
+def test_no_recipe_changes_a_value_if_one_did_not_fit(
+    tmp_path, monkeypatch, caplog, *, misfit, columns, partition
+):
+    lake = Lake(tmp_path / "lake", columns=columns)
+    prices = ["19.99", misfit, "-" + "9" * 20 + "." + "9" * 18, "0." + "0" * 17 + "1"]
+    for price in prices:
+        lake.flush({"price": price}, key=price.encode(), partition=partition if price == misfit else 1)
+    monkeypatch.chdir(tmp_path)
+    assert prices_by_recipe("duckdb") == prices_by_recipe("polars") == prices
+    if columns:
+        assert (prices_by_recipe("pandas"), caplog.messages) == (prices, [])
+    else:
+        with pytest.raises(pa.ArrowTypeError, match="price"):
+            prices_by_recipe("pandas")
+        assert 'columns = { "price" = "text" }' in caplog.text

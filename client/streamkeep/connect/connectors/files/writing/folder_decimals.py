@@ -6,6 +6,7 @@ than 38, DuckDB rounds without a warning.
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 
@@ -56,11 +57,14 @@ class FolderDecimals:
         paths = self._doubtful.union(path for path, types in self._types.items() if _conflict(types))
         if not (names := sorted({path[0] for path in paths})):
             return None
+        as_text = ", ".join(f'{json.dumps(name, ensure_ascii=False)} = "text"' for name in names)
         return (
             f"the Parquet files in {folder} may have different types for the decimals in "
             f"{', '.join(map(repr, names))}, so a reader that merges them can round them, read them as text "
-            "or fail. The files have every digit. For one type, declare it in `columns` and write a new "
-            f"folder. In DuckDB, this query reads them exactly, as text: {_exact_query(folder, names)}"
+            "or fail. The files have every digit. For one type that holds every value, stop the sink, set "
+            f"`columns = {{ {as_text} }}`, and, if the topic still has all records, empty the folder and "
+            "reset the sink's offsets. "
+            f"In DuckDB, this query reads them exactly, as text: {_exact_query(folder, names)}"
         )
 
 
