@@ -253,8 +253,8 @@ async def test_a_hidden_column_is_not_published_by_a_table_that_replaces_its_own
     await capture.run()
     assert capture.history() == "r1"
     transform.update(fields=["title"], unrelated=[])
-    await capture.run("drop table items; create table items (id int primary key, size int)")
-    assert "column size" in (await notices(capture))["public.items:hidden"]
+    with pytest.raises(Refused, match="Add 'size'"):
+        await capture.run("drop table items; create table items (id int primary key, size int)")
 
 
 async def test_autovacuum_gives_way_when_its_table_is_added(capture, db):

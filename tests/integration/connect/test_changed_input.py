@@ -68,10 +68,10 @@ async def test_a_sink_stops_before_it_writes_a_renamed_hidden_column(copy, hidin
 
 @pytest.mark.parametrize("later", [{}, {"age": 5}, {"note": "x"}])
 async def test_a_dropped_column_stops_nothing(copy, caplog, later):
-    mask = MASK | {"unrelated": ["note"]}
+    mask = MASK | {"unrelated": ["note", "age"]}
     await copy.run({"id": 1, "ssn": "private"}, transform=mask)
     assert len(await copy.run({"id": 2} | later, transform=mask)) == 2
-    assert ("ssn" in caplog.text) == ("age" in later)
+    assert "ssn" not in caplog.text
 
 
 async def test_a_new_type_does_not_disguise_a_rename(copy):
@@ -94,7 +94,7 @@ async def test_a_field_is_missed_only_once_every_topic_has_shown_its_columns(clu
     [
         ({"a.csv": "id,name\n1,x\n"}, testing.check, "names the field 'ssn'"),
         ({"a.csv": "id,name\n1,x\n"}, testing.run_once, "names the field 'ssn'"),
-        ({"a.csv": "id,ssn\n1,x\n", "b.csv": "id,tax\n1,x\n"}, testing.run_once, "'tax' has taken its place"),
+        ({"a.csv": "id,ssn\n1,x\n", "b.csv": "id\n1\n"}, testing.run_once, None),
         ({"a.jsonl": '{"SSN": 1}\n'}, testing.run_once, "names the field 'ssn'"),
         ({"a.jsonl": '{"id": 1}\n'}, testing.run_once, None),
     ],

@@ -15,8 +15,6 @@ class Escape(NamedTuple):
 
     old: str
     new: str
-    is_likely: bool
-    """False if the new column has another type, and is where an added column would be."""
 
 
 class FieldRules:
@@ -79,4 +77,4 @@ class FieldRules:
                 places = [each for each in new[new_start:new_end][: index + 1] if each not in before]
                 alike = [each for each in places if after[each] == before[name]]
                 if places and (successor := (alike or places)[-1]) not in harmless:
-                    yield Escape(name, successor, bool(alike) or new_end < len(new))
+                    yield Escape(name, successor)

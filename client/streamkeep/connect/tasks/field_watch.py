@@ -1,4 +1,4 @@
-"""Reports a transform's field that the input lacks, and a hidden column that seems to be renamed."""
+"""Reports a transform's field that the input lacks, and refuses a hidden column that seems to be renamed."""
 
 from __future__ import annotations
 
@@ -74,23 +74,17 @@ class FieldWatch:
             known = stored.get(key, {"types": {}, "matched": []})
             for escape in self._rules.escapes(known["types"], types):
                 if escape.old not in each.aliases:
-                    await self._report_escape(each, escape)
+                    raise _exposed(each.topic, escape)
             matched = self._rules.named & {*known["matched"], *types, *each.aliases}
+            if (
+                not each.table
+                and self._rules.hidden & types.keys() < self._rules.hidden & known["types"].keys()
+            ):
+                types = known["types"]  # Unlike a table's column, the absent one can return under a new name.
             stored[key] = {"types": types, "matched": sorted(matched)}
         if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
             await store.write(changed)
         await self._report_unmatched(stored)
-
-    async def _report_escape(self, columns: Columns, escape: Escape) -> None:
-        old, new, is_likely = escape
-        problem = (
-            f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its place. "
-            f"If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its `unrelated`"
-        )
-        # Files and schemas can be of several kinds, so their field may merely be absent.
-        if columns.table and is_likely:
-            raise Refused(problem)
-        await self._context.notices.post(f"column:{new}", problem)
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
         found = {name for each in stored.values() for name in (*each["types"], *each["matched"])}
@@ -108,6 +102,14 @@ class FieldWatch:
                     found.update(decode_object(record.value))
         for problem in self._rules.unmatched(found, only_misspelled=True):
             _logger.warning("%s: so far, %s", self._context.name, problem)
+
+
+def _exposed(topic: str, escape: Escape) -> Refused:
+    old, new = escape
+    return Refused(
+        f"the column {old!r} of {topic} is masked or dropped, but {new!r} has taken its place. "
+        f"If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its `unrelated`"
+    )
 
 
 def _table_of(headers: dict[str, bytes]) -> bytes:

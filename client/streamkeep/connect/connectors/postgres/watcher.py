@@ -59,8 +59,7 @@ class Watcher:
             columns = self._checked_columns(table, definition.attributes)
             old = self.histories.get(table.topic)
             replaced = old.columns if old and old.oid != table.oid else ()
-            if warning := renames.check_swap(table.label, replaced, columns, self._rules):
-                await self._context.notices.post(f"{table.label}:hidden", warning)
+            renames.check_swap(table.label, replaced, columns, self._rules)
             names.update(name for each in columns if each.is_sent for name in each.names)
         rules = FieldRules(self._context.transforms)
         if unmatched := rules.unmatched(ENVELOPE_FIELDS if self._has_envelope else names):

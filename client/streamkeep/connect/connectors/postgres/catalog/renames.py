@@ -41,19 +41,14 @@ def check_catalog(table: str, columns: Sequence[Attribute], rules: FieldRules) -
             raise _exposed(f"column {hidden} of {table} was renamed to {each.name}", hidden, each.name)
 
 
-def check_swap(table: str, old: Sequence[Attribute], new: Sequence[Attribute], rules: FieldRules) -> str:
-    """Raise Refused if a table's replacement has a visible column in the place of a hidden one. If that
-    is more likely an added column, return a warning instead."""
+def check_swap(table: str, old: Sequence[Attribute], new: Sequence[Attribute], rules: FieldRules) -> None:
+    """Raise Refused if a table's replacement has a visible column in the place of a hidden one."""
     before, after = ({it.name: str(it.type_oid) for it in each if not it.is_dropped} for each in (old, new))
-    warnings = []
-    for hidden, exposed, is_likely in rules.escapes(before, after):
-        warnings.append(
+    for hidden, exposed in rules.escapes(before, after):
+        raise Refused(
             f"{table} was replaced by a table with column {exposed} in the place of the hidden column "
             f"{hidden}. Add '{exposed}' to the transform's `fields`, or to `unrelated` to publish it"
         )
-        if is_likely:
-            raise Refused(warnings[-1])
-    return "; ".join(warnings)
 
 
 def check_stream(table: str, columns: Sequence[Attribute], names: Sequence[str], rules: FieldRules) -> None:
