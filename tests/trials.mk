@@ -124,7 +124,7 @@ connect-verify: setup ## connect verify on a large table under a running writer 
 	tests/connectors/servers.sh postgresql
 	$(BIN)/python -m tests.acceptance.connect_verify $(or $(ROWS),1000000)
 
-migrations: setup ## Migrations of PostgreSQL tables, and log rotations, against their connectors (MIGRATIONS, SEED, CHECKOUT)
+migrations: setup ## Migrations of PostgreSQL tables, and log rotations; needs micromamba and logrotate (MIGRATIONS, SEED, CHECKOUT)
 	tests/connectors/servers.sh postgresql
 	$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.acceptance.migrations.database --migrations $(or $(MIGRATIONS),200) --seed $(or $(SEED),1)
 	$(BIN)/python -m tests.acceptance.migrations.rotations
@@ -150,7 +150,7 @@ kafka-migration: setup ## Groups that have read half a topic in Kafka continue o
 	REAL_KAFKA=1 $(BIN)/pytest -q tests/integration/mirror/test_moving_from_kafka.py
 
 # ONLY is any of sarama, kafkajs, kafka-go, sarama-1.38, kafka-python, faust, franz-go-groups, franz-go-txn, spark,
-# mirrormaker, apicurio, kafka-streams and flink.
+# mirrormaker, apicurio, kafka-streams, flink and iceberg.
 kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, Faust, and Go, Node and older clients (ONLY)
 	@$(BIN)/python -m tests.ecosystem.trial $(ONLY)
 
