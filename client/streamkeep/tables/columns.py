@@ -83,7 +83,26 @@ class Columns:
 
     def with_text(self, names: Collection[str]) -> Columns:
         """Return these columns with the named ones as text, in which each value is as JSON has it."""
-        fields = {name: (name in names and it.as_text) or it for name, it in self.fields.items()}
+        return self._with({name: (name in names and it.as_text) or it for name, it in self.fields.items()})
+
+    @property
+    def quoted_decimals(self) -> list[str]:
+        """The columns of decimals that JSON has as strings, and whose scale the sample has decided."""
+        decimals = {name: it for name, it in self.fields.items() if it.type.kind == "decimal"}
+        return [name for name, it in decimals.items() if it.as_text and it.depends_on_sample]
+
+    def widened(self, texts: Iterable[pa.RecordBatch]) -> Columns:
+        """Return columns in which `quoted_decimals` hold all these texts. They are text if no decimal can."""
+        shapes = {name: Shape(depth=1) for name in self.quoted_decimals}
+        for name, shape in shapes.items():
+            shape.expect(self.fields[name].type)
+        for batch in texts:
+            for name, shape in shapes.items():
+                shape.add(batch[name].to_pylist())
+        wide = {name: _field(self.fields[name].name, it, it.column_type()) for name, it in shapes.items()}
+        return self._with({**self.fields, **wide})
+
+    def _with(self, fields: Mapping[str, Field]) -> Columns:
         types = {it.name: fields[it.name].arrow_type if it.name in fields else it.type for it in self.schema}
         return replace(self, schema=pa.schema(types, self.schema.metadata), fields=fields)
 

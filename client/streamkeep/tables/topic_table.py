@@ -109,6 +109,7 @@ class TopicTable:
         self._failure: Exception | None = None
         self._held: HeldRecords | None = None
         self._unread_held = 0
+        self._is_widened = False
         self._unreported: set[Decoder] = set()
         with self._connect() as client:
             chosen = self._describe(client, request_timeout_ms, partitions, latest=latest, until=until)
@@ -144,6 +145,7 @@ class TopicTable:
         return self._held is not None and self._held.ranges != self._ranges
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        self._widen_decimals()
         reader = pa.RecordBatchReader.from_batches(self.schema, self.batches())
         return reader.__arrow_c_stream__(requested_schema)
 
@@ -159,6 +161,7 @@ class TopicTable:
 
     def to_arrow(self) -> pa.Table:
         """Read the whole table into memory."""
+        self._widen_decimals()
         return pa.Table.from_batches(self.batches(), self.schema)
 
     def register(self, connection: DuckDBPyConnection, name: str, *, latest: bool | None = None) -> None:
@@ -219,6 +222,20 @@ class TopicTable:
         batches = self._reader.sample(client, self._ranges)
         self._stats.records_sampled += sum(map(len, batches))
         return _filled(new_sample(), batches)
+
+    def _widen_decimals(self) -> None:
+        """Read the quoted decimals once to find their scales, because a stream's schema cannot change."""
+        names = self._columns.quoted_decimals
+        if self._is_widened or not names or self._stats.records_sampled >= _size(self._ranges):
+            return
+        texts = self._columns.with_text(names)
+        decoder = Decoder(texts, pa.schema(map(texts.schema.field, names)), "null", is_whole=False)
+        with self._connect() as client:
+            self._check_same_topic(client)
+            self._columns = self._columns.widened(self._decode(client, self._ranges, decoder))
+        self._is_widened = True
+        for name in sorted({*names} - {*self._columns.quoted_decimals}):
+            self._notify(Notice(f"column {name!r} is read as text, because no decimal holds all its values"))
 
     def _latest_batches(self, schema: pa.Schema, *, is_whole: bool) -> Generator[pa.RecordBatch, None, None]:
         import duckdb
