@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from functools import cache
+from importlib import import_module
 from importlib.util import find_spec
 
 from streamkeep_common import client_log
@@ -44,7 +45,9 @@ class ClientNetwork:
 
 def prepare_to_dial() -> None:
     """Load the gRPC client. Raises RuntimeError if none can work in this process."""
-    if not _uses_http2():
+    if _uses_http2():
+        import_module("streamkeep_common.seams.http2.channel")
+    else:
         _grpcio()
         client_log.relay_library("grpc")
 
