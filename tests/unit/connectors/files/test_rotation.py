@@ -6,7 +6,9 @@ from itertools import count
 
 import pytest
 
+from streamkeep.connect.connectors.files.reading import listing
 from streamkeep.connect.policy import Policy
+from tests.unit.connectors.files.inbox import Inbox
 
 _seconds = count(1_000, 10)
 
@@ -192,3 +194,56 @@ async def test_other_logs_and_a_copy_in_progress_get_no_notice(logs):
     for name in ("app2.jsonl", "app.errors.1.jsonl", "2024.webapp.jsonl", "app.1.csv"):
         log(logs, "9\n", name)
     assert await read_with_notices(logs) == ([], [])
+
+
+def shift(inbox, names):
+    """Rotate as Python's RotatingFileHandler does, which renames every older file."""
+    for number in range(len(list(inbox.folder.iterdir())) - 1, 0, -1):
+        inbox.rename(names.format(number), names.format(number + 1))
+    rename(inbox, names.format(1))
+
+
+async def read_while_rotating(inbox, names, moment, *, once):
+    """Rotate before the source's access number `moment` to a file. Return None if it makes fewer."""
+    accesses = count()
+
+    def interrupted(function):
+        def access(*args):
+            if next(accesses) == moment:
+                shift(inbox, names)
+                log(inbox, "9\n")
+            return function(*args)
+
+        return access
+
+    with pytest.MonkeyPatch.context() as patch:
+        # In this order, a file that is renamed meanwhile is seen under both names.
+        patch.setattr(os, "scandir", lambda path, real=os.scandir: sorted(real(path), key=os.fspath))
+        patch.setattr(listing, "signature_of", interrupted(listing.signature_of))
+        patch.setattr(listing.File, "open", interrupted(listing.File.open))
+        rows = await inbox.read(once=once)
+    return rows if next(accesses) > moment else None
+
+
+@pytest.mark.parametrize("names", ["app_{}.jsonl", "app.jsonl.{}"])
+@pytest.mark.parametrize("path", ["", "app.jsonl"])
+@pytest.mark.parametrize("once", [False, True])
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_a_rotation_at_any_moment_of_a_scan_repeats_and_loses_nothing(
+    tmp_path, *, names, path, once, is_behind
+):
+    for moment in count():
+        (tmp_path / str(moment)).mkdir()
+        inbox, rows = Inbox(tmp_path / str(moment)), []
+        inbox.settings["path"] = str(inbox.folder / path)
+        for number in (0, 2, 4, 6):
+            log(inbox, f"{number}\n")
+            rows += await inbox.read() if number < 6 else []
+            log(inbox, f"{number + 1}\n")
+            shift(inbox, names)
+        log(inbox, "8\n")
+        rows += [] if is_behind else await inbox.read()
+        if (meanwhile := await read_while_rotating(inbox, names, moment, once=once)) is None:
+            break
+        assert sorted(rows + meanwhile + await inbox.read()) == list(range(10)), moment
+    assert moment >= 5

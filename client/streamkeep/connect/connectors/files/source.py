@@ -18,7 +18,7 @@ from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
 from streamkeep.connect.connectors.files.reading.listing import File, Selection, format_by_name
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
-from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
+from streamkeep.connect.connectors.files.reading.scanner import Identified, Scanner, Step
 from streamkeep.connect.records import Columns
 from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.tasks.field_watch import HasColumns
@@ -94,7 +94,7 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         files, selection = await asyncio.to_thread(self._list)
         layouts: list[Columns] = []
         for file in files:
-            steps = Scanner({}, self.encoding, self, 0).scan([file], selection, _now_s())
+            steps = Scanner({}, self.encoding, self, 0).scan(Identified([file], {}, selection), _now_s())
             if (batch := await asyncio.to_thread(self._next_batch, steps)) and batch.rejected:
                 raise Refused(batch.rejected[0][1])
             layouts += self.columns_of(batch.records) if batch else ()
@@ -186,8 +186,8 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
                 )
 
     def _steps(self, scanner: Scanner) -> Iterator[Step]:
-        files, selection = self._list()
-        yield from scanner.scan(files, selection, _now_s())
+        files, _, selection = identified = scanner.identify(self._list)
+        yield from scanner.scan(identified, _now_s())
         if not selection.is_empty:  # an empty folder may be a volume that is not mounted
             yield from scanner.forget(
                 _now_s() - (0 if self.context.once else _FORGET_AFTER_S), self.pattern, selection

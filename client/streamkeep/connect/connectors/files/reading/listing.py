@@ -89,8 +89,14 @@ class Selection:
     def __init__(self, root: Path, pattern: str, fixed_format: str | None, policy: Policy) -> None:
         self._pattern, self._format, self._policy = pattern, fixed_format, policy
         self._only = None if root.is_dir() else root.name
-        found = ((path, path.name) for path in root.parent.iterdir()) if self._only else _walk(root)
-        self._paths = {_printable(name): path for path, name in found}
+        self._root = root
+        found = list(self._list())
+        self._paths = {_printable(name): Path(entry) for entry, name in found}
+        self._inodes = {(name, entry.inode()) for entry, name in found}
+
+    def is_outdated(self) -> bool:
+        """Return whether a file has been renamed, replaced or removed since the folder was listed."""
+        return not self._inodes <= {(name, entry.inode()) for entry, name in self._list()}
 
     def format_of(self, name: str) -> str:
         """Return the format in which a file of this name is read, or "" if it is not read."""
@@ -130,6 +136,11 @@ class Selection:
                         self._policy.checked_file(str(path))
                     yield from filter(None, [self._file(name, "")])
 
+    def _list(self) -> Iterable[tuple[os.DirEntry[str], str]]:
+        if self._only:
+            return [(entry, entry.name) for entry in os.scandir(self._root.parent)]
+        return _walk(self._root)
+
     def _selects(self, name: str) -> bool:
         is_named = self._only is None or _printable(self._only) in (name, original_name(name))
         return is_named and is_selected(name, self._pattern)
@@ -151,14 +162,14 @@ def _order(file: File) -> tuple[object, ...]:
     return padded, file.name == original, file.signature.modified_ns, file.name
 
 
-def _walk(folder: Path, prefix: str = "") -> Iterator[tuple[Path, str]]:
+def _walk(folder: Path, prefix: str = "") -> Iterator[tuple[os.DirEntry[str], str]]:
     for entry in list(os.scandir(folder)):
         if _is_ignored(entry.name):
             continue
         if entry.is_dir(follow_symlinks=False):
             yield from _walk(Path(entry), f"{prefix}{entry.name}/")
         else:
-            yield Path(entry), prefix + entry.name
+            yield entry, prefix + entry.name
 
 
 def _is_ignored(name: str) -> bool:

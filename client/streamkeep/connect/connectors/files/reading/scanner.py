@@ -4,7 +4,7 @@ the connector's stored offset have to change."""
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -24,6 +24,17 @@ from streamkeep.connect.connectors.files.reading.text_reader import TextReader
 from streamkeep_common.limits import MIB
 
 log = logging.getLogger(__name__)
+
+_MAX_LISTINGS = 10
+"""A folder from which files are removed all the time must still be read."""
+
+
+class Identified(NamedTuple):
+    """The files to read, in order, and the key of each one that has a position."""
+
+    files: list[File]
+    keys: dict[File, str]
+    selection: Selection
 
 
 class Step(NamedTuple):
@@ -61,9 +72,21 @@ class Scanner:
         self.suspicions: dict[str, str] = {}
         """A notice for a log that may have rotations that are not read. The caller empties it."""
 
-    def scan(self, files: list[File], selection: Selection, now_s: float) -> Iterator[Step]:
-        """Yield the new rows of `files`. Data that may still be half-written is left for a later scan."""
-        files, keys = Search(files, self._entries, selection).run()
+    def identify(self, list_files: Callable[[], tuple[list[File], Selection]]) -> Identified:
+        """List the files, and match them with their positions.
+
+        A rotation meanwhile can hide a file, or show it under two names, so the listing is then repeated.
+        """
+        for _ in range(_MAX_LISTINGS):
+            listed, selection = list_files()
+            files, keys = Search(listed, self._entries, selection).run()
+            if len(files) == len(keys) == len(self._entries) or not selection.is_outdated():
+                break
+        return Identified(files, keys, selection)
+
+    def scan(self, identified: Identified, now_s: float) -> Iterator[Step]:
+        """Yield the files' new rows. Data that may still be half-written is left for a later scan."""
+        files, keys, selection = identified
         if (name := selection.only_name) and (unread := unread_rotations(files, self._entries, selection)):
             self.suspicions[name] = (
                 f"{name!r} may have been rotated to files that are not read. To have one read, give it a "
@@ -184,5 +207,7 @@ def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) 
     signature = signature_of(file.path)
     if signature is None or signature == file.signature:  # a renamed or removed file is still open
         return True
+    if signature.inode != file.signature.inode:  # the chunk may be of the file that has taken the name
+        return False
     now = file._replace(signature=signature)
     return not (settled and after.done) and before.is_prefix_of(now) and after.is_prefix_of(now)
