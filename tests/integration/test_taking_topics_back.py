@@ -45,14 +45,14 @@ def test_a_topic_that_was_deleted_and_created_again_returns_from_its_mirror(read
     run(reader, "topic delete orders --yes --context east")
     run(reader, "topic create orders --context east")
     section = dict(sections_in((ROOT / RUNBOOK).read_text()))["Taking topics from a mirror"]
-    *turning, reversed_link, switchover = map(shlex.join, commands_in(section))
+    *turning, reversed_link, status, switchover = map(shlex.join, commands_in(section))
     for line in turning:
         run(reader, f"{line} --yes")
     forward = [STREAMCTL, "mirror", "run", "dr.toml"]
     with subprocess.Popen(forward, cwd=reader.home, env=reader.typist.environment()) as link:
         try:
             run(reader, reversed_link)
-            run(reader, "mirror status dr --max-lag 5 --context east")
+            run(reader, f"{status} --max-lag 5")
             run(reader, f"{switchover} --yes")
             reader.stop_link()
             write(reader, "orders", "two")
