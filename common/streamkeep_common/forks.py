@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import mmap
 import sys
-from contextlib import suppress
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from os import getpid
 from typing import Final, Protocol
 
@@ -26,6 +28,7 @@ class Process:
         self._id = getpid()
         self.flag: Final = _new_flag()
         """`is_current` for code that runs for every record, where a system call would halve the rate."""
+        self.fork_lock: Final = threading.RLock()
 
     @property
     def is_current(self) -> bool:
@@ -65,6 +68,27 @@ def this_process() -> Process:
 def is_forked() -> bool:
     """Return whether this process was forked from the one that imported Streamkeep."""
     return not _lineage[0].is_current
+
+
+@contextmanager
+def delaying_forks() -> Iterator[None]:
+    """Make the forks of other threads wait.
+
+    OpenSSL takes global locks while it runs without the GIL. A child that inherits one hangs in TLS.
+    """
+    with this_process().fork_lock:
+        yield
+
+
+def _before_fork() -> None:
+    this_process().fork_lock.acquire()
+
+
+def _after_fork() -> None:
+    this_process().fork_lock.release()
+
+
+at_fork(before=_before_fork, after_in_parent=_after_fork)
 
 
 def never_finalize(*inherited: object) -> None:

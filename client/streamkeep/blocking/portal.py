@@ -43,7 +43,7 @@ code, and is abandoned.
 """
 _CHILD_EXIT_MS = 30_000
 """How long a child process waits for pending deliveries when it ends. This outlasts a broker's failover."""
-_PAUSE_S = 1.0
+_PAUSE_S = 10.0
 """How long a fork waits for the loop to pause, and the loop for the fork."""
 
 _logger = client_log.get_logger(__name__)

@@ -11,6 +11,7 @@ from streamkeep.security import ClientSecurity
 from tests.acceptance.forks.app import TOPIC, producer
 
 AT_ONCE = 8
+HANG_S = 90
 
 
 def send_with_new_producer(value):
@@ -26,7 +27,7 @@ def keep_sending():
 
 
 def child(number):
-    faulthandler.dump_traceback_later(90, exit=True)
+    faulthandler.dump_traceback_later(HANG_S, exit=True)
     if number % 3:
         producer.send(TOPIC, b"child %d" % number)
     else:
@@ -38,7 +39,7 @@ def start(number):
     if number % AT_ONCE:
         process = multiprocessing.get_context("fork").Process(target=child, args=[number])
         process.start()
-        return lambda: process.join() or process.exitcode
+        return lambda: process.join(2 * HANG_S) or process.kill() or process.join() or process.exitcode
     if not (pid := os.fork()):
         sys.exit(child(number))
     return lambda: os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

@@ -258,3 +258,27 @@ with Producer(bootstrap) as producer, Consumer(bootstrap, group=topic) as consum
     in_child(lambda: producer.send_and_wait(topic, b"child"))
 """
     assert stored_by(program, GEVENT) == ["a"] * 22 + ["child", "parent"]
+
+
+@pytest.mark.parametrize("client", ["Producer(bootstrap, tls=Tls())", "tls_context()"])
+def test_a_fork_waits_for_a_thread_that_loads_certificates(stored_by, client):
+    program = f"""
+import ssl
+from streamkeep_common.seams.tls.building import tls_context
+from streamkeep_common.seams.tls.files import Tls
+loading, forking, loaded = threading.Event(), threading.Event(), threading.Event()
+
+def load(context, real=ssl.SSLContext.load_default_certs):
+    loading.set(), forking.wait(), real(context), loaded.set()
+
+def child():
+    assert loaded.is_set(), "OpenSSL's locks may be held for ever"
+    {client}
+
+ssl.SSLContext.load_default_certs = load
+os.register_at_fork(before=forking.set)
+threading.Thread(target=lambda: {client}).start()
+loading.wait()
+in_child(child)
+"""
+    assert stored_by(program) == []

@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 import ssl
 
+from streamkeep_common.forks import delaying_forks
 
+
+@delaying_forks()
 def tls_context(
     *,
     ca_file: str | os.PathLike[str] | None = None,

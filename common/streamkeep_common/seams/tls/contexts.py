@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.forks import delaying_forks
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.tls.building import tls_context
 from streamkeep_common.seams.tls.faults import Faults, find_faults
@@ -143,6 +144,7 @@ class TlsContexts:
             _stamp(Path(each)) for each in (files.ca_file, files.certificate_file, files.key_file) if each
         ]
 
+    @delaying_forks()
     def _load(self) -> LoadedTls:
         files = self._files
         authorities = _read(files.ca_file or ssl.get_default_verify_paths().cafile)
