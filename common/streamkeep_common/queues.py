@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from google.protobuf.unknown_fields import UnknownFieldSet
+
 from streamkeep_common.errors import InvalidRequestError, InvalidTopicNameError
 from streamkeep_common.topics import check_topic_name, is_internal
 from streamkeep_proto.v1.queues_pb2 import OffsetRanges, QueueDefinition
@@ -57,6 +59,11 @@ def queue_definition(
 
 def check_definition(definition: QueueDefinition) -> None:
     """Raise InvalidRequestError or InvalidTopicNameError unless a queue can have this definition."""
+    if unknown := UnknownFieldSet(definition):
+        raise InvalidRequestError(
+            f"the queue's definition has field {unknown[0].field_number}, which this broker version does not "
+            "support; upgrade the cluster first"
+        )
     for name in (definition.topic, definition.dead_letters):
         if is_internal(name):
             raise InvalidRequestError(f"a queue cannot use the internal topic {name[:40]!r}")

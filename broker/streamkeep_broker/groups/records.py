@@ -97,6 +97,8 @@ def to_record(change: Change) -> tuple[bytes, bytes | None]:
 def from_record(key: bytes, value: bytes | None) -> Change:
     """Parse a record. Raises UnsupportedFeatureError if it has fields from a newer broker version."""
     change = GroupRecordKey.FromString(key), None if value is None else GroupRecordValue.FromString(value)
+    if change[1] is not None and change[1].HasField("queue"):
+        _drop_ignored_fields(change[1].queue)
     for message in change:
         if message is not None:
             kind = message.ListFields()
@@ -105,6 +107,11 @@ def from_record(key: bytes, value: bytes | None) -> Change:
                     "a group record has fields that this broker version does not support"
                 )
     return change
+
+
+def _drop_ignored_fields(definition: QueueDefinition) -> None:
+    """Remove what brokers up to 0.3.0 stored as a client had sent it, without acting on it."""
+    definition.DiscardUnknownFields()
 
 
 def as_columns(partitions: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, list[int]]]:
