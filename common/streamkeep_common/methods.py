@@ -213,6 +213,14 @@ DESCRIBE_GROUPS = UnaryMethod(
 DELETE_GROUPS = UnaryMethod(
     f"/{GROUP_SERVICE}/DeleteGroups", groups.DeleteGroupsRequest, groups.DeleteGroupsResponse
 )
+DESCRIBE_GROUP_CONFIGS = UnaryMethod(
+    f"/{GROUP_SERVICE}/DescribeGroupConfigs",
+    groups.DescribeGroupConfigsRequest,
+    groups.DescribeGroupConfigsResponse,
+)
+ALTER_GROUP_CONFIGS = UnaryMethod(
+    f"/{GROUP_SERVICE}/AlterGroupConfigs", groups.AlterGroupConfigsRequest, groups.AlterGroupConfigsResponse
+)
 
 # --- QueueService ---
 ALTER_QUEUE = UnaryMethod(f"/{QUEUE_SERVICE}/AlterQueue", queues.AlterQueueRequest, queues.AlterQueueResponse)

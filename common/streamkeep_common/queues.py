@@ -64,7 +64,10 @@ def check_definition(definition: QueueDefinition) -> None:
             f"the queue's definition has field {unknown[0].field_number}, which this broker version does not "
             "support; upgrade the cluster first"
         )
-    for name in (definition.topic, definition.dead_letters):
+    group = definition.share_group
+    if group and (definition.dead_letters or definition.orders_by_key or definition.HasField("delay_ms")):
+        raise InvalidRequestError("a share group's queue cannot have dead letters, an order or a delay")
+    for name in topics_of(definition):
         if is_internal(name):
             raise InvalidRequestError(f"a queue cannot use the internal topic {name[:40]!r}")
         check_topic_name(name)
@@ -74,8 +77,15 @@ def check_definition(definition: QueueDefinition) -> None:
         raise InvalidRequestError(f"delay_ms must be from 0 to {MAX_DELAY_MS}, not {definition.delay_ms}")
 
 
+def topics_of(definition: QueueDefinition) -> list[str]:
+    """Return the names of a queue's topic and, unless it is a share group's, of its dead-letter topic."""
+    return [definition.topic] if definition.share_group else [definition.topic, definition.dead_letters]
+
+
 def describe_definition(definition: QueueDefinition) -> str:
     """Format a queue's definition as the SDK arguments that would create it."""
+    if definition.share_group:
+        return f"(topic={definition.topic!r}, share_group={definition.share_group!r})"
     order = "key" if definition.orders_by_key else None
     delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
     return f"(topic={definition.topic!r}, {order=}, {delay_ms=}, dead_letters={definition.dead_letters!r})"

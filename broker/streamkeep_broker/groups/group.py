@@ -15,6 +15,7 @@ from typing import NamedTuple
 from streamkeep_broker.groups.consumer_protocol import decode_assignment, decode_subscription
 from streamkeep_broker.groups.records import Change, as_columns
 from streamkeep_common.errors import InconsistentGroupProtocolError, UnsupportedFeatureError
+from streamkeep_common.share_groups import SHARE_PROTOCOL_TYPE
 from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.group_records_pb2 import (
     ClassicMemberRecord,
@@ -45,6 +46,7 @@ class GroupKind(Enum):
     CONSUMER = "consumers whose partitions the broker assigns"
     CLASSIC = "clients of Kafka's classic group protocol"
     QUEUE = "the workers of a queue"
+    SHARE = "Kafka's share consumers"
 
 
 class Offset(NamedTuple):
@@ -162,7 +164,19 @@ class Group:
         """The membership protocol of the group's current members or, if it is empty, of its last members."""
         if self.queue is not None:
             return GroupKind.QUEUE
-        return GroupKind.CLASSIC if self.record.HasField("classic") else GroupKind.CONSUMER
+        if self.record.HasField("classic"):
+            return GroupKind.CLASSIC
+        return GroupKind.SHARE if self.record.protocol_type == SHARE_PROTOCOL_TYPE else GroupKind.CONSUMER
+
+    @property
+    def is_permanent(self) -> bool:
+        """Whether the group is a queue or a share group, which neither expires nor changes its kind."""
+        return self.kind in (GroupKind.QUEUE, GroupKind.SHARE)
+
+    @property
+    def share_group(self) -> str:
+        """The share group whose queue this is, or an empty string."""
+        return "" if self.queue is None else self.queue.share_group
 
     @property
     def member_count(self) -> int:
@@ -172,9 +186,9 @@ class Group:
     def check_kind(self, kind: GroupKind) -> None:
         """Raise InconsistentGroupProtocolError unless a member that uses protocol `kind` may join.
 
-        An empty group can switch to another protocol and keeps its offsets. A work queue can never switch.
+        An empty group can switch to another protocol and keeps its offsets, unless it is permanent.
         """
-        if (self.member_count or self.queue is not None) and kind is not self.kind:
+        if (self.member_count or self.is_permanent) and kind is not self.kind:
             raise InconsistentGroupProtocolError(f"group {self.name} is in use by {self.kind.value}")
 
     def principal_of(self, member_id: str) -> str:
@@ -306,6 +320,8 @@ class Groups:
 
     def __init__(self) -> None:
         self._groups: dict[str, Group] = {}
+        self.configs: dict[str, Mapping[str, str]] = {}
+        """The configs by group name. They are independent of whether the group exists."""
 
     def __iter__(self) -> Iterator[Group]:
         return iter(self._groups.values())
@@ -328,6 +344,9 @@ class Groups:
                     "a group record has a type that this broker version does not support"
                 )
             name = getattr(key, kind).group
+            if kind == "configs":
+                self._set_configs(name, value)
+                continue
             group = self._groups.get(name) or Group(name)
             if kind == "offset":
                 _set_offset(group, key.offset, None if value is None else value.offset)
@@ -339,16 +358,20 @@ class Groups:
                 _set_member(group, key.member.member_id, value)
             elif kind == "queue":
                 group.queue = None if value is None else value.queue
-            elif kind == "queue_slot" and value is None:
-                group.queue_slots.pop(key.queue_slot.slot, None)
-            elif kind == "queue_slot" and value is not None:
-                group.queue_slots[key.queue_slot.slot] = value.queue_slot
+            elif kind == "queue_slot":
+                _set_queue_slot(group, key.queue_slot.slot, value)
             else:
                 group.set_assignment(key.assignment.member_id, None if value is None else value.assignment)
             if group.is_forgotten:
                 self._groups.pop(name, None)
             else:
                 self._groups[name] = group
+
+    def _set_configs(self, name: str, value: GroupRecordValue | None) -> None:
+        if value is None:
+            self.configs.pop(name, None)
+        else:
+            self.configs[name] = dict(value.configs.values)
 
 
 def assignment_record(
@@ -382,6 +405,13 @@ def _set_member(group: Group, member_id: str, value: GroupRecordValue | None) ->
         group.set_classic_member(member_id, value.classic_member)
     else:
         group.set_member(member_id, value.consumer_member)
+
+
+def _set_queue_slot(group: Group, slot: int, value: GroupRecordValue | None) -> None:
+    if value is None:
+        group.queue_slots.pop(slot, None)
+    else:
+        group.queue_slots[slot] = value.queue_slot
 
 
 def _set_offset(group: Group, key: OffsetKey, record: OffsetRecord | None) -> None:

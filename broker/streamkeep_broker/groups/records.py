@@ -6,7 +6,7 @@ format is documented in protos/streamkeep_proto/v1/group_records.proto.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
 from operator import itemgetter
 
@@ -16,6 +16,7 @@ from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_proto.v1.group_records_pb2 import (
     ClassicMemberRecord,
     ConsumerMemberRecord,
+    GroupConfigsRecord,
     GroupKey,
     GroupProducerKey,
     GroupProducerRecord,
@@ -38,6 +39,12 @@ def group_change(group: str, record: GroupRecord | None) -> Change:
     """Return the record that stores a group's own state, such as its epoch, or deletes it if None."""
     value = None if record is None else GroupRecordValue(group=record)
     return GroupRecordKey(group=GroupKey(group=group)), value
+
+
+def configs_change(group: str, configs: Mapping[str, str]) -> Change:
+    """Return the record that stores the configs for a group name, or deletes them if there are none."""
+    value = GroupRecordValue(configs=GroupConfigsRecord(values=configs)) if configs else None
+    return GroupRecordKey(configs=GroupKey(group=group)), value
 
 
 def member_change(group: str, member_id: str, about: ConsumerMemberRecord | None) -> Change:

@@ -292,6 +292,34 @@ BROKER_SETTINGS = SettingsTable(
             "a heartbeat. Kafka calls this `group.consumer.session.timeout.ms`.",
         ),
         (
+            "kafka_share_record_lock_ms",
+            duration(1_000, 60 * _MINUTE_MS),
+            "30000",
+            "How long a share consumer may hold a record before it is delivered again. A group's "
+            "`share.record.lock.duration.ms` overrides this.",
+        ),
+        (
+            "kafka_share_delivery_limit",
+            Integer(2, 10),
+            "5",
+            "How often a share group delivers a record before it drops it. A group's "
+            "`share.delivery.count.limit` overrides this.",
+        ),
+        (
+            "kafka_share_session_timeout_ms",
+            duration(1_000, 30 * _MINUTE_MS),
+            "45000",
+            "A share consumer is removed from its group after this long without a heartbeat. A group's "
+            "`share.session.timeout.ms` overrides this.",
+        ),
+        (
+            "kafka_share_heartbeat_interval_ms",
+            duration(500, _MINUTE_MS),
+            "5000",
+            "How often a share consumer sends a heartbeat, but at least three times per session timeout. A "
+            "group's `share.heartbeat.interval.ms` overrides this.",
+        ),
+        (
             "kafka_max_connections",
             Integer(1, 1_000_000),
             "10000",
@@ -353,6 +381,10 @@ class BrokerSettings(AuthorizationSettings):
     stop_catch_up_ms: int
     kafka_auto_create_topics: Literal["off", "on"]
     kafka_consumer_session_timeout_ms: int
+    kafka_share_record_lock_ms: int
+    kafka_share_delivery_limit: int
+    kafka_share_session_timeout_ms: int
+    kafka_share_heartbeat_interval_ms: int
     kafka_max_connections: int
 
     listeners: tuple[ListenerSettings, ...] = ()

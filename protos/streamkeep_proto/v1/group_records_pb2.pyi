@@ -71,6 +71,7 @@ class GroupRecordKey(_message.Message):
     PRODUCER_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_SLOT_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupKey:
         """A group as a whole."""
@@ -99,6 +100,10 @@ class GroupRecordKey(_message.Message):
     def queue_slot(self) -> Global___QueueSlotKey:
         """A part of the state of a work queue; from feature level 8 on."""
 
+    @_builtins.property
+    def configs(self) -> Global___GroupKey:
+        """The configs for a group name; from feature level 18 on."""
+
     def __init__(
         self,
         *,
@@ -109,12 +114,13 @@ class GroupRecordKey(_message.Message):
         producer: Global___GroupProducerKey | None = ...,
         queue: Global___GroupKey | None = ...,
         queue_slot: Global___QueueSlotKey | None = ...,
+        configs: Global___GroupKey | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset", "producer", "queue", "queue_slot"]  # noqa: Y015
+    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset", "producer", "queue", "queue_slot", "configs"]  # noqa: Y015
     _WhichOneofArgType_key: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_key) -> _WhichOneofReturnType_key | None: ...
 
@@ -134,6 +140,7 @@ class GroupRecordValue(_message.Message):
     CLASSIC_MEMBER_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_SLOT_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupRecord:
         """With `group`."""
@@ -166,6 +173,10 @@ class GroupRecordValue(_message.Message):
     def queue_slot(self) -> Global___QueueSlot:
         """With `queue_slot`."""
 
+    @_builtins.property
+    def configs(self) -> Global___GroupConfigsRecord:
+        """With `configs`."""
+
     def __init__(
         self,
         *,
@@ -177,12 +188,13 @@ class GroupRecordValue(_message.Message):
         classic_member: Global___ClassicMemberRecord | None = ...,
         queue: _queues_pb2.QueueDefinition | None = ...,
         queue_slot: Global___QueueSlot | None = ...,
+        configs: Global___GroupConfigsRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset", "producer", "classic_member", "queue", "queue_slot"]  # noqa: Y015
+    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset", "producer", "classic_member", "queue", "queue_slot", "configs"]  # noqa: Y015
     _WhichOneofArgType_value: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_value) -> _WhichOneofReturnType_value | None: ...
 
@@ -280,7 +292,7 @@ class GroupRecord(_message.Message):
     DEPARTURES_FIELD_NUMBER: _builtins.int
     CLASSIC_FIELD_NUMBER: _builtins.int
     protocol_type: _builtins.str
-    """The members' protocol type: `consumer`, or another name given by Kafka protocol clients."""
+    """The members' protocol type: `consumer`, `queue`, `share` (from feature level 18 on), or in a classic group any name."""
     group_epoch: _builtins.int
     """Increases when members, subscriptions or topics change."""
     assignment_epoch: _builtins.int
@@ -317,6 +329,50 @@ class GroupRecord(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupRecord: _TypeAlias = GroupRecord  # noqa: Y015
+
+@_typing.final
+class GroupConfigsRecord(_message.Message):
+    """The configs for a group name. They may precede the group, outlive it, and never expire."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ValuesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    VALUES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Values by Kafka's names, such as `share.auto.offset.reset`. At least one."""
+
+    def __init__(
+        self,
+        *,
+        values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupConfigsRecord: _TypeAlias = GroupConfigsRecord  # noqa: Y015
 
 @_typing.final
 class ClassicGroupRecord(_message.Message):

@@ -1098,19 +1098,23 @@ class ListGroupsRequest(_message.Message):
 
     AFTER_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
+    SHARE_GROUP_FIELD_NUMBER: _builtins.int
     after: _builtins.str
     """Only names after this one; empty = from the first."""
     limit: _builtins.int
     """The maximum number of groups to return; 0 = 10,000, which is also the upper limit."""
+    share_group: _builtins.str
+    """Only the queues of this share group; empty = all groups. Requires feature level 18."""
     def __init__(
         self,
         *,
         after: _builtins.str = ...,
         limit: _builtins.int = ...,
+        share_group: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "limit", b"limit"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "limit", b"limit", "share_group", b"share_group"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1126,6 +1130,7 @@ class ListGroupsResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     LOADING_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
     more: _builtins.bool
     """More results follow. Repeat the request with `after` set to the last one returned."""
     loading: _builtins.bool
@@ -1140,6 +1145,10 @@ class ListGroupsResponse(_message.Message):
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupListing]:
         """Sorted by name."""
 
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """If the request has `share_group` and nothing is loading: the partitions of `__consumer_offsets` that it covers."""
+
     def __init__(
         self,
         *,
@@ -1147,10 +1156,11 @@ class ListGroupsResponse(_message.Message):
         groups: _abc.Iterable[Global___GroupListing] | None = ...,
         more: _builtins.bool = ...,
         loading: _builtins.bool = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "groups", b"groups", "loading", b"loading", "more", b"more"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "groups", b"groups", "loading", b"loading", "more", b"more", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1167,6 +1177,7 @@ class GroupListing(_message.Message):
     PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     IS_CLASSIC_FIELD_NUMBER: _builtins.int
+    SHARE_GROUP_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     state: Global___GroupState.ValueType
@@ -1179,6 +1190,8 @@ class GroupListing(_message.Message):
     """Number of members."""
     is_classic: _builtins.bool
     """The members use Kafka's classic protocol, or the last ones did."""
+    share_group: _builtins.str
+    """If this is a queue of a share group: that group, whose own protocol type is `share`."""
     def __init__(
         self,
         *,
@@ -1187,10 +1200,11 @@ class GroupListing(_message.Message):
         protocol_type: _builtins.str = ...,
         members: _builtins.int = ...,
         is_classic: _builtins.bool = ...,
+        share_group: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1250,6 +1264,26 @@ class GroupInfo(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     GROUP_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
@@ -1263,6 +1297,8 @@ class GroupInfo(_message.Message):
     IDLE_PATTERNS_FIELD_NUMBER: _builtins.int
     PENDING_TRANSACTIONS_FIELD_NUMBER: _builtins.int
     CLASSIC_FIELD_NUMBER: _builtins.int
+    SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     state: Global___GroupState.ValueType
@@ -1275,6 +1311,8 @@ class GroupInfo(_message.Message):
     """Increases when members, subscriptions or topics change. At least 1 once the group has had a member."""
     assignment_epoch: _builtins.int
     """The group epoch for which the current target assignment was computed."""
+    share_group: _builtins.str
+    """As in GroupListing."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """NOT_LEADER, GROUP_LOADING, UNKNOWN_GROUP; absent on success."""
@@ -1305,6 +1343,10 @@ class GroupInfo(_message.Message):
         they chose, and the epochs are the generation. Topics and partitions are known only for the type `consumer`.
         """
 
+    @_builtins.property
+    def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """As in DescribeGroupConfigsResponse. Empty for a caller that may not describe them."""
+
     def __init__(
         self,
         *,
@@ -1321,10 +1363,12 @@ class GroupInfo(_message.Message):
         idle_patterns: _abc.Iterable[_builtins.str] | None = ...,
         pending_transactions: _abc.Iterable[_builtins.str] | None = ...,
         classic: Global___ClassicGroupInfo | None = ...,
+        share_group: _builtins.str = ...,
+        configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["classic", b"classic", "error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "departures", b"departures", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "idle_patterns", b"idle_patterns", "members", b"members", "missing_topics", b"missing_topics", "pending_transactions", b"pending_transactions", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "configs", b"configs", "departures", b"departures", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "idle_patterns", b"idle_patterns", "members", b"members", "missing_topics", b"missing_topics", "pending_transactions", b"pending_transactions", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1583,3 +1627,170 @@ class GroupOutcome(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupOutcome: _TypeAlias = GroupOutcome  # noqa: Y015
+
+@_typing.final
+class DescribeGroupConfigsRequest(_message.Message):
+    """---- configs ----
+
+    The group whose configs to return.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    """Name of the group."""
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeGroupConfigsRequest: _TypeAlias = DescribeGroupConfigsRequest  # noqa: Y015
+
+@_typing.final
+class DescribeGroupConfigsResponse(_message.Message):
+    """The configs of a group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """NOT_LEADER, GROUP_LOADING; absent on success."""
+
+    @_builtins.property
+    def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The values that are set, by Kafka's names. The brokers' settings supply the others."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeGroupConfigsResponse: _TypeAlias = DescribeGroupConfigsResponse  # noqa: Y015
+
+@_typing.final
+class AlterGroupConfigsRequest(_message.Message):
+    """A change to the configs of a group, which does not need to exist."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
+    RESET_FIELD_NUMBER: _builtins.int
+    REPLACES_FIELD_NUMBER: _builtins.int
+    CREATES_SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    """Name of the group."""
+    replaces: _builtins.bool
+    """Return all configs that are not in `configs` to their defaults."""
+    creates_share_group: _builtins.bool
+    """Also create an empty share group, unless it exists. Links and restores set this."""
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    @_builtins.property
+    def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The values to set, by Kafka's names."""
+
+    @_builtins.property
+    def reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The configs to return to their defaults."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        reset: _abc.Iterable[_builtins.str] | None = ...,
+        replaces: _builtins.bool = ...,
+        creates_share_group: _builtins.bool = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "creates_share_group", b"creates_share_group", "group", b"group", "replaces", b"replaces", "reset", b"reset", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterGroupConfigsRequest: _TypeAlias = AlterGroupConfigsRequest  # noqa: Y015
+
+@_typing.final
+class AlterGroupConfigsResponse(_message.Message):
+    """The outcome of the change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """NOT_LEADER, GROUP_LOADING, UNKNOWN_SETTING, INVALID_SETTING, UNSUPPORTED_FEATURE, or INCONSISTENT_GROUP_PROTOCOL
+        if a share group cannot be created because another kind of group has the name. Absent on success.
+        """
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterGroupConfigsResponse: _TypeAlias = AlterGroupConfigsResponse  # noqa: Y015

@@ -45,6 +45,7 @@ class QueueDefinition(_message.Message):
     ORDERS_BY_KEY_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
     DEAD_LETTERS_FIELD_NUMBER: _builtins.int
+    SHARE_GROUP_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The name of the topic whose records are the jobs."""
     orders_by_key: _builtins.bool
@@ -52,7 +53,11 @@ class QueueDefinition(_message.Message):
     delay_ms: _builtins.int
     """A record is due this long after its timestamp, in ms. If absent, timestamps are ignored."""
     dead_letters: _builtins.str
-    """The name of the dead-letter topic."""
+    """The name of the dead-letter topic. A share group's queue has none."""
+    share_group: _builtins.str
+    """The Kafka share group that reads the topic through this queue; empty = none. Only brokers join such a queue, on
+    behalf of the group's consumers. Requires feature level 18.
+    """
     def __init__(
         self,
         *,
@@ -60,10 +65,11 @@ class QueueDefinition(_message.Message):
         orders_by_key: _builtins.bool = ...,
         delay_ms: _builtins.int | None = ...,
         dead_letters: _builtins.str = ...,
+        share_group: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "delay_ms", b"delay_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "dead_letters", b"dead_letters", "delay_ms", b"delay_ms", "orders_by_key", b"orders_by_key", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "dead_letters", b"dead_letters", "delay_ms", b"delay_ms", "orders_by_key", b"orders_by_key", "share_group", b"share_group", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__delay_ms: _TypeAlias = _typing.Literal["delay_ms"]  # noqa: Y015
     _WhichOneofArgType__delay_ms: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms"]  # noqa: Y015
@@ -154,6 +160,7 @@ class Settlement(_message.Message):
     RETRIED_FIELD_NUMBER: _builtins.int
     DELAYS_MS_FIELD_NUMBER: _builtins.int
     RELEASE_DELAYS_MS_FIELD_NUMBER: _builtins.int
+    DISCARDED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     @_builtins.property
@@ -180,6 +187,10 @@ class Settlement(_message.Message):
     def release_delays_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Empty, or for each range of `released`: the delay in ms, at most a year. A host before 0.2.0 ignores it."""
 
+    @_builtins.property
+    def discarded(self) -> Global___OffsetRanges:
+        """Records that are dropped without a dead letter. Only for a share group's queue."""
+
     def __init__(
         self,
         *,
@@ -190,10 +201,11 @@ class Settlement(_message.Message):
         retried: Global___OffsetRanges | None = ...,
         delays_ms: _abc.Iterable[_builtins.int] | None = ...,
         release_delays_ms: _abc.Iterable[_builtins.int] | None = ...,
+        discarded: Global___OffsetRanges | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "number", b"number", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "number", b"number", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -211,6 +223,7 @@ class QueueRequest(_message.Message):
     BYTE_LIMIT_FIELD_NUMBER: _builtins.int
     MAX_FAILURES_FIELD_NUMBER: _builtins.int
     MAX_LOSSES_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
     capacity: _builtins.int
     """The total number of records that the member will hold, at most 20,000."""
     byte_limit: _builtins.int
@@ -229,6 +242,10 @@ class QueueRequest(_message.Message):
     def held(self) -> Global___OffsetRanges:
         """The records that the member has received and not settled. Set in the first request of each stream only."""
 
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The partitions whose records the member takes; empty = all. Only for a share group's queue."""
+
     def __init__(
         self,
         *,
@@ -238,10 +255,11 @@ class QueueRequest(_message.Message):
         byte_limit: _builtins.int | None = ...,
         max_failures: _builtins.int = ...,
         max_losses: _builtins.int = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "held", b"held"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "capacity", b"capacity", "held", b"held", "max_failures", b"max_failures", "max_losses", b"max_losses", "settlements", b"settlements"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "capacity", b"capacity", "held", b"held", "max_failures", b"max_failures", "max_losses", b"max_losses", "partitions", b"partitions", "settlements", b"settlements"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__byte_limit: _TypeAlias = _typing.Literal["byte_limit"]  # noqa: Y015
     _WhichOneofArgType__byte_limit: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit"]  # noqa: Y015
@@ -590,6 +608,7 @@ class QueueInfo(_message.Message):
     DISCARDED_FIELD_NUMBER: _builtins.int
     UNDECIDED_FIELD_NUMBER: _builtins.int
     IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -621,7 +640,9 @@ class QueueInfo(_message.Message):
     cluster reached that level.
     """
     discarded: _builtins.int
-    """The number of dead letters that were discarded, and of records that a reset skipped, likewise."""
+    """The number of dead letters that were discarded, and of records that a reset skipped or a share group dropped,
+    likewise.
+    """
     undecided: _builtins.int
     """The part of the backlog that cannot be read until an open transaction ends."""
     is_incomplete: _builtins.bool
@@ -645,6 +666,10 @@ class QueueInfo(_message.Message):
     @_builtins.property
     def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Why jobs cannot be delivered, or will be lost; at most five messages."""
+
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueuePartitionInfo]:
+        """The topic's partitions, in ascending order. Hosts before feature level 18 may leave this empty."""
 
     def __init__(
         self,
@@ -671,10 +696,11 @@ class QueueInfo(_message.Message):
         discarded: _builtins.int | None = ...,
         undecided: _builtins.int = ...,
         is_incomplete: _builtins.bool = ...,
+        partitions: _abc.Iterable[Global___QueuePartitionInfo] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
@@ -686,6 +712,38 @@ class QueueInfo(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__discarded) -> _WhichOneofReturnType__discarded | None: ...
 
 Global___QueueInfo: _TypeAlias = QueueInfo  # noqa: Y015
+
+@_typing.final
+class QueuePartitionInfo(_message.Message):
+    """A queue's progress in one partition."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    LAG_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition number, from 0."""
+    start_offset: _builtins.int
+    """The lowest unfinished offset."""
+    lag: _builtins.int
+    """The number of unfinished records: backlog, leased, waiting and blocked. Absent while the end is unknown."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        start_offset: _builtins.int = ...,
+        lag: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "lag", b"lag"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "lag", b"lag", "partition", b"partition", "start_offset", b"start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
+    _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__lag) -> _WhichOneofReturnType__lag | None: ...
+
+Global___QueuePartitionInfo: _TypeAlias = QueuePartitionInfo  # noqa: Y015
 
 @_typing.final
 class QueueMemberInfo(_message.Message):

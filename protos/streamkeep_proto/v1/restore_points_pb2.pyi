@@ -179,15 +179,39 @@ class GroupPoint(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_STATE_FIELD_NUMBER: _builtins.int
     IS_QUEUE_WHOLE_FIELD_NUMBER: _builtins.int
+    IS_SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """The name of the group."""
     is_queue_whole: _builtins.bool
     """Whether `queue_state` has all ranges. Otherwise its cursors are at the lowest unfinished offsets."""
+    is_share_group: _builtins.bool
+    """The group is a share group. Its progress is in its queues, whose definitions name it."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
         """Its committed offsets, with topic names. For a queue, the lowest unfinished offset of each partition."""
@@ -200,6 +224,10 @@ class GroupPoint(_message.Message):
     def queue_state(self) -> _queues_pb2.QueueChange:
         """The queue's state without its leases, if the request has `queue_state_bytes`."""
 
+    @_builtins.property
+    def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The configs that are set for the name. The group itself may not exist."""
+
     def __init__(
         self,
         *,
@@ -208,10 +236,12 @@ class GroupPoint(_message.Message):
         queue: _queues_pb2.QueueDefinition | None = ...,
         queue_state: _queues_pb2.QueueChange | None = ...,
         is_queue_whole: _builtins.bool = ...,
+        is_share_group: _builtins.bool = ...,
+        configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_queue_whole", b"is_queue_whole", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "group", b"group", "is_queue_whole", b"is_queue_whole", "is_share_group", b"is_share_group", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,38 @@
+"""Names and defines the work queues behind Kafka's share groups. This module performs no I/O.
+
+A share group has one queue for each topic. `QueueDefinition.share_group` says whose a queue is; names are
+never parsed.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from streamkeep_common.limits import MAX_GROUP_NAME
+from streamkeep_proto.v1.queues_pb2 import QueueDefinition
+
+SHARE_PROTOCOL_TYPE = "share"
+"""The protocol type that identifies a share group in listings, unless the group is a classic one."""
+
+_SEPARATOR = ".share."
+
+
+def share_queue_name(group: str, topic: str) -> str:
+    """Return the name of the queue through which a share group reads a topic.
+
+    A name that is too long, or that another group and topic could also produce, ends with a digest.
+    """
+    name = f"{group}{_SEPARATOR}{topic}"
+    if len(name) <= MAX_GROUP_NAME and name.find(_SEPARATOR) == name.rfind(_SEPARATOR):
+        return name
+    suffix = "~" + sha256(f"{topic}/{group}".encode()).hexdigest()[:32]  # No topic name has "~" or "/".
+    return name[: MAX_GROUP_NAME - len(suffix)] + suffix
+
+
+def share_queue_definition(group: str, topic: str) -> QueueDefinition:
+    return QueueDefinition(topic=topic, share_group=group)
+
+
+def owning_group(name: str, definition: QueueDefinition | None) -> str:
+    """Return the name by which ACLs and selections know a group: a share group's name for its queues."""
+    return name if definition is None else definition.share_group or name
