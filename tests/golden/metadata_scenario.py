@@ -11,6 +11,7 @@ from functools import partial
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage, PartitionImage, apply
+from streamkeep_common.image.features import MAX_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import Decision, brokers, create
 from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
 from streamkeep_coordinator.metadata.cluster import create_cluster
@@ -132,7 +133,7 @@ class Scenario:
         return [f"level {self.image.feature_level}, supported {supported_feature_level(self.image)}"]
 
     def register(self, names: list[str], options: Options) -> list[str]:
-        low, _, high = options.get("features", "1-17").partition("-")
+        low, _, high = options.get("features", f"1-{MAX_FEATURE_LEVEL}").partition("-")
         request = RegisterBroker(
             broker_id=int(names[0]),
             incarnation_id=padded(options.get("incarnation", "a")),
