@@ -1,7 +1,6 @@
 """Names and defines the work queues behind Kafka's share groups. This module performs no I/O.
 
-A share group has one queue for each topic. `QueueDefinition.share_group` says whose a queue is; names are
-never parsed.
+A share group has one queue for each topic. `QueueDefinition.share_group` says whose a queue is.
 """
 
 from __future__ import annotations
@@ -36,3 +35,13 @@ def share_queue_definition(group: str, topic: str) -> QueueDefinition:
 def owning_group(name: str, definition: QueueDefinition | None) -> str:
     """Return the name by which ACLs and selections know a group: a share group's name for its queues."""
     return name if definition is None else definition.share_group or name
+
+
+def possible_owners(name: str) -> list[str]:
+    """Return the share groups that a queue of this name could belong to.
+
+    This only decides who may learn where the name is hosted, and that it does not exist.
+    """
+    if _SEPARATOR not in name or len(name) > MAX_GROUP_NAME:
+        return []
+    return [name[:end] for end in range(1, len(name)) if name.startswith(_SEPARATOR, end)]

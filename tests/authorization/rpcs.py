@@ -64,6 +64,8 @@ def _special_fields(topic, topic_id):
         },
         "AlterQueue": {"queue": GROUP},
         "DescribeQueue": {"queue": GROUP},
+        "DescribeGroupConfigs": {"group": GROUP},
+        "AlterGroupConfigs": {"group": GROUP},
         "CommitOffsets": offsets,
         "StageOffsets": offsets,
         "FetchOffsets": {"groups": [{"group": GROUP}]},

@@ -15,7 +15,7 @@ from functools import partial
 
 from streamkeep_broker.groups.assignment import is_outdated, rebalance, release
 from streamkeep_broker.groups.describe import make_assignment
-from streamkeep_broker.groups.group import Group, Member, Partition
+from streamkeep_broker.groups.group import Group, GroupKind, Member, Partition
 from streamkeep_broker.groups.membership import (
     MAX_SESSION_TIMEOUT_MS,
     MIN_SESSION_TIMEOUT_MS,
@@ -307,6 +307,8 @@ class ConsumerGroups:
         """Schedule a rebalance of the groups whose topics or partitions have changed."""
         self._must_check_topics = False
         for group in list(self._store.groups):
+            if group.kind is GroupKind.SHARE:
+                continue
             if group.members and group.is_settled and is_outdated(group, self._topics):
                 raised = partial(self._store.write, [raise_epoch(group)])
                 if not self._try(raised, f"start a rebalance of {group.name}"):

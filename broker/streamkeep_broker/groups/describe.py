@@ -66,6 +66,8 @@ def state_of(group: Group) -> GroupState.ValueType:
         return GROUP_EMPTY
     if group.kind is GroupKind.CLASSIC:
         return _CLASSIC_STATES.get(group.record.classic.state, GROUP_RECONCILING)
+    if group.kind is GroupKind.SHARE:
+        return GROUP_STABLE
     if not group.is_settled:
         return GROUP_ASSIGNING
     return GROUP_STABLE if group.is_stable else GROUP_RECONCILING
@@ -79,6 +81,7 @@ def list_group(group: Group) -> GroupListing:
         protocol_type=group.record.protocol_type,
         members=group.member_count,
         is_classic=group.kind is GroupKind.CLASSIC,
+        share_group=group.share_group,
     )
 
 
@@ -91,17 +94,21 @@ def describe_group(
     found = subscribed_topics(group, topics)
     named = {name for each in subscriptions for name in each.topics}
     with_pattern = [member.about for member in members if member.about.subscription.pattern]
+    is_shared = group.kind is GroupKind.SHARE
     return GroupInfo(
         group=group.name,
         state=state_of(group),
         protocol_type=group.record.protocol_type,
-        assignor=choose_assignor(group) if members else group.record.assignor,
+        assignor=choose_assignor(group) if members and not is_shared else group.record.assignor,
         group_epoch=group.record.group_epoch,
         assignment_epoch=group.record.assignment_epoch,
         members=[
-            _describe_member(member, presences.get((group.name, member.member_id)), topics, now_s)
+            _describe_member(
+                member, presences.get((group.name, member.member_id)), topics, now_s, is_shared=is_shared
+            )
             for member in members
         ],
+        share_group=group.share_group,
         departures=group.record.departures,
         missing_topics=sorted(named - found.keys()),
         pending_transactions=sorted(
@@ -147,7 +154,9 @@ def list_offsets(group: Group, partitions: Iterable[Partition], topics: Topics) 
     return listed
 
 
-def _describe_member(member: Member, presence: Presence | None, topics: Topics, now_s: float) -> MemberInfo:
+def _describe_member(
+    member: Member, presence: Presence | None, topics: Topics, now_s: float, *, is_shared: bool
+) -> MemberInfo:
     about = member.about
     info = MemberInfo(
         member_id=member.member_id,
@@ -156,7 +165,7 @@ def _describe_member(member: Member, presence: Presence | None, topics: Topics, 
         rack=about.rack,
         member_epoch=member.epoch,
         subscription=about.subscription,
-        assigned=list_partitions(member.held, topics),
+        assigned=list_partitions(member.target if is_shared else member.held, topics),
         target=list_partitions(member.target, topics),
         releasing=list_partitions(member.releasing, topics),
         max_processing_ms=about.max_processing_ms,

@@ -2,7 +2,8 @@
 
 Each partition has a `GroupShard`, which handles what all groups have in common: their records, committed
 offsets and expiry. It delegates membership to `ConsumerGroups` (broker-side assignment), `HeartbeatMembers`
-(Kafka's KIP-848 clients) and `ClassicGroups` (Kafka's classic protocol), and work queues to `Queues`.
+(Kafka's KIP-848 clients), `ClassicGroups` (Kafka's classic protocol) and `ShareGroups`, and work queues
+to `Queues`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.queues import Queues
 from streamkeep_broker.groups.records import Change, from_record
+from streamkeep_broker.groups.shares.groups import ShareGroups
+from streamkeep_broker.groups.shares.membership import refuse_offsets
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_broker.hosting.host import Host
 from streamkeep_broker.hosting.store import Record, ShardLog
@@ -49,6 +52,7 @@ class GroupShard:
         self.heartbeats = HeartbeatMembers(self.store, self.consumers, environment)
         self.classic = ClassicGroups(self.store, environment)
         self.queues = Queues(self.store, self.consumers, environment, frames)
+        self.shares = ShareGroups(self.store, self.consumers, environment)
 
     def commit(
         self,
@@ -70,6 +74,7 @@ class GroupShard:
         A work queue accepts neither those nor a commit that `is_from_consumer`. Any other commit resets it.
         """
         group = self.store.existing_or_empty(name)
+        refuse_offsets(group)
         if is_from_consumer or kafka_sender is not None:
             self.queues.refuse_commit(name)
         if kafka_sender is not None and kafka_sender.claims_membership:
@@ -131,6 +136,7 @@ class GroupShard:
     async def tick(self) -> None:
         self.consumers.tick()
         self.classic.tick()
+        self.shares.tick()
         for group in self.store.groups:
             self._orphans.start(group)
         self.queues.tick()
@@ -147,6 +153,7 @@ class GroupShard:
         self._orphans.stop()
         self.consumers.stop(error)
         self.classic.stop(error)
+        self.shares.stop()
         self.queues.stop()
 
     def _changed(self, change: Change) -> None:
@@ -180,9 +187,10 @@ class GroupHost(Host[GroupShard]):
             shard.queues.image_changed()
 
     def stop_queues(self) -> None:
-        """Stop the background tasks of all work queues, because the broker is shutting down."""
+        """Stop the background tasks of all queues and share groups, because the broker is shutting down."""
         for shard in self:
             shard.queues.stop()
+            shard.shares.stop()
 
     def add_leader_hint(self, group: str, error: Error) -> None:
         """If `error` is NOT_LEADER, add the group's host to it, so the client can retry there."""

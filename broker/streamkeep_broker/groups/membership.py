@@ -130,13 +130,15 @@ def leave(group: Group, member: Member, reason: LeaveReason.ValueType, *, now_ms
 def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since_ms: int = 0) -> Change:
     """Return the change that increments the group epoch, which triggers a rebalance."""
     record = GroupRecord(
-        protocol_type=CONSUMER if group.queue is None else group.record.protocol_type,
+        protocol_type=group.record.protocol_type if group.is_permanent else CONSUMER,
         group_epoch=group.record.group_epoch + 1,
         assignment_epoch=group.record.assignment_epoch,
         assignor=group.record.assignor,
         empty_since_ms=empty_since_ms,
         departures=_departures(group, departure),
     )
+    if group.kind is GroupKind.SHARE:  # Its members do not compete for partitions, so it never rebalances.
+        record.assignment_epoch = record.group_epoch
     return group_change(group.name, record)
 
 

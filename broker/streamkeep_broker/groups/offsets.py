@@ -207,8 +207,8 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
 
     An offset can expire only if no member reads its topic. Its retention period starts at its commit or when
     the group became empty, whichever is later. Offsets of deleted topics expire immediately. The group itself
-    expires once it has been empty for the retention period and has no offsets left. A work queue never
-    expires.
+    expires once it has been empty for the retention period and has no offsets left. Work queues and
+    share groups never expire.
     """
     since_ms = group.record.empty_since_ms
     read = set(read_topics(group, topics))
@@ -223,7 +223,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
         kept_ms = retention_ms if record.member_id else PRODUCER_RETENTION_MS
         if not has_pending(record) and now_ms - record.updated_ms >= kept_ms:
             changes.append(producer_change(group.name, producer_id, None))
-    is_idle = group.queue is None and not group.member_count and now_ms - since_ms >= retention_ms
+    is_idle = not group.is_permanent and not group.member_count and now_ms - since_ms >= retention_ms
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))
     return changes

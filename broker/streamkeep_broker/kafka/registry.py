@@ -24,6 +24,8 @@ from streamkeep_broker.kafka.handlers.quotas import QuotaHandlers
 from streamkeep_broker.kafka.handlers.reassignments import ReassignmentHandlers
 from streamkeep_broker.kafka.handlers.records import RecordHandlers
 from streamkeep_broker.kafka.handlers.sasl import SaslHandlers
+from streamkeep_broker.kafka.handlers.share_groups import ShareGroupHandlers
+from streamkeep_broker.kafka.handlers.share_offsets import ShareOffsetHandlers
 from streamkeep_broker.kafka.handlers.topics import TopicHandlers
 from streamkeep_broker.kafka.handlers.transactions import TransactionHandlers
 from streamkeep_broker.kafka.handlers.users import UserHandlers
@@ -37,8 +39,13 @@ from streamkeep_broker.kafka.wire.handshake import (
     SupportedFeature,
 )
 from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
+from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 
-_TRANSACTION_VERSION: Final = "transaction.version"
+_FEATURES: Final = (
+    ("transaction.version", 2, KAFKA_TRANSACTIONS_FEATURE_LEVEL),
+    ("share.version", 1, SHARE_GROUPS_FEATURE_LEVEL),
+)
+"""Kafka's features, each with its version and the feature level that enables it."""
 
 
 class VersionHandlers(Handlers):
@@ -46,15 +53,19 @@ class VersionHandlers(Handlers):
 
     @handles(API_VERSIONS, access=BEFORE_AUTHENTICATION)
     async def api_versions(self, _request: ApiVersionsRequest, call: Call) -> ApiVersionsResponse:
-        response, level = ApiVersionsResponse(api_keys=ADVERTISED), self.broker.image().feature_level
+        level = self.broker.image().feature_level
+        response = ApiVersionsResponse(api_keys=advertised_at(level))
         if call.version >= 4:  # Older clients reject a feature whose minimum version is 0.
             response.supported_features = [
-                SupportedFeature(name=_TRANSACTION_VERSION, min_version=0, max_version=2)
+                SupportedFeature(name=name, min_version=0, max_version=version)
+                for name, version, _ in _FEATURES
             ]
         if level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
             response.finalized_features_epoch = level
             response.finalized_features = [
-                FinalizedFeature(name=_TRANSACTION_VERSION, max_version_level=2, min_version_level=2)
+                FinalizedFeature(name=name, max_version_level=version, min_version_level=version)
+                for name, version, since in _FEATURES
+                if level >= since
             ]
         return response
 
@@ -67,6 +78,8 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     MembershipHandlers,
     GroupAdminHandlers,
     ConsumerGroupHandlers,
+    ShareGroupHandlers,
+    ShareOffsetHandlers,
     GroupOffsetHandlers,
     RecordHandlers,
     LogOffsetHandlers,
@@ -91,6 +104,12 @@ ADVERTISED: Final[tuple[ApiVersion, ...]] = tuple(
     ApiVersion(api_key=api.key, min_version=api.min_version, max_version=api.max_version)
     for api in (route.api for route in ROUTES)
 )
+
+
+def advertised_at(feature_level: int) -> list[ApiVersion]:
+    return [
+        each for each, route in zip(ADVERTISED, ROUTES, strict=True) if route.feature_level <= feature_level
+    ]
 
 
 def api_table() -> str:

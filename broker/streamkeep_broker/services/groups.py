@@ -7,9 +7,11 @@ replication and confirms that it still coordinates the group.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from heapq import nsmallest
 
 from streamkeep_broker.groups.describe import list_group, list_offsets
+from streamkeep_broker.groups.group import Group, GroupKind
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.offsets import check_stable, delete_group, delete_offsets
 from streamkeep_broker.services.member_session import MemberServerStream, MemberSession
@@ -24,12 +26,16 @@ from streamkeep_common.errors import (
 from streamkeep_common.seams import CallInfo, RpcError, Service, Status
 from streamkeep_proto.v1.errors_pb2 import Error
 from streamkeep_proto.v1.groups_pb2 import (
+    AlterGroupConfigsRequest,
+    AlterGroupConfigsResponse,
     CommitOffsetsRequest,
     CommitOffsetsResponse,
     DeleteGroupsRequest,
     DeleteGroupsResponse,
     DeleteOffsetsRequest,
     DeleteOffsetsResponse,
+    DescribeGroupConfigsRequest,
+    DescribeGroupConfigsResponse,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
     FetchOffsetsRequest,
@@ -66,6 +72,8 @@ class GroupsService:
                 methods.LIST_GROUPS: self.list_groups,
                 methods.DESCRIBE_GROUPS: self.describe_groups,
                 methods.DELETE_GROUPS: self.delete_groups,
+                methods.DESCRIBE_GROUP_CONFIGS: self.describe_configs,
+                methods.ALTER_GROUP_CONFIGS: self.alter_configs,
             },
             streams={methods.MEMBER_SESSION: self.member_session},
         )
@@ -95,6 +103,10 @@ class GroupsService:
             "partitions", sum(len(topic.partitions) for topic in request.topics), MAX_PARTITIONS_PER_REQUEST
         )
         try:
+            if not (request.member_id or request.is_from_consumer):
+                await self._host.find(request.group).shares.vacate(
+                    request.group, validate_only=request.validate_only
+                )
             async with self._host.confirmed(request.group) as shard:
                 failures = shard.commit(
                     request.group,
@@ -129,6 +141,12 @@ class GroupsService:
     async def delete_offsets(self, request: DeleteOffsetsRequest, _call: CallInfo) -> DeleteOffsetsResponse:
         """Delete either all the requested offsets or none."""
         try:
+            if self._is_share_group(request.group):
+                shares = self._host.find(request.group).shares
+                await shares.delete_offsets(
+                    request.group, request.topics, validate_only=request.validate_only
+                )
+                return DeleteOffsetsResponse()
             async with self._host.confirmed(request.group) as shard:
                 group = shard.store.existing(request.group)
                 changes = delete_offsets(group, request.topics, self._host.topics)
@@ -143,7 +161,7 @@ class GroupsService:
     async def list_groups(self, request: ListGroupsRequest, _call: CallInfo) -> ListGroupsResponse:
         """Return one page of groups, sorted by name."""
         limit = min(request.limit or MAX_LISTED, MAX_LISTED)
-        groups = (group for shard in self._host for group in shard.store.groups if group.name > request.after)
+        groups = (group for group in self._selected(request) if group.name > request.after)
         listed = nsmallest(limit + 1, groups, key=lambda group: group.name)
         response = ListGroupsResponse(
             groups=[list_group(group) for group in listed[:limit]],
@@ -151,10 +169,21 @@ class GroupsService:
             loading=self._host.is_loading,
         )
         try:
+            if request.share_group or request.lists_configured:
+                response.partitions.extend(self._host.all_shards())
             await self._host.confirm_all()
         except StreamkeepError as error:
             return ListGroupsResponse(error=to_proto(error))
         return response
+
+    def _selected(self, request: ListGroupsRequest) -> Iterator[Group]:
+        for shard in self._host:
+            if request.lists_configured:
+                yield from map(Group, shard.store.groups.configs)
+            else:
+                yield from (
+                    each for each in shard.store.groups if request.share_group in ("", each.share_group)
+                )
 
     async def describe_groups(
         self, request: DescribeGroupsRequest, _call: CallInfo
@@ -166,7 +195,9 @@ class GroupsService:
     async def _describe(self, name: str) -> GroupInfo:
         try:
             async with self._host.confirmed(name) as shard:
-                return shard.describe(name)
+                info = shard.describe(name)
+                info.configs.update(shard.store.groups.configs.get(name, {}))
+                return info
         except StreamkeepError as error:
             return GroupInfo(group=name, error=self._error(name, error))
 
@@ -178,6 +209,11 @@ class GroupsService:
 
     async def _delete(self, name: str, *, validate_only: bool) -> GroupOutcome:
         try:
+            shares = self._host.find(name).shares
+            if self._is_share_group(name) and not validate_only:
+                await shares.delete(name)
+                return GroupOutcome(group=name)
+            await shares.vacate(name, validate_only=validate_only)
             async with self._host.confirmed(name) as shard:
                 changes = delete_group(shard.store.existing(name))
                 if not validate_only:
@@ -185,6 +221,30 @@ class GroupsService:
         except StreamkeepError as error:
             return GroupOutcome(group=name, error=self._error(name, error))
         return GroupOutcome(group=name)
+
+    def _is_share_group(self, name: str) -> bool:
+        return self._host.find(name).store.existing_or_empty(name).kind is GroupKind.SHARE
+
+    # --- configs ---
+
+    async def describe_configs(
+        self, request: DescribeGroupConfigsRequest, _call: CallInfo
+    ) -> DescribeGroupConfigsResponse:
+        try:
+            async with self._host.confirmed(request.group) as shard:
+                return DescribeGroupConfigsResponse(configs=shard.store.groups.configs.get(request.group))
+        except StreamkeepError as error:
+            return DescribeGroupConfigsResponse(error=self._error(request.group, error))
+
+    async def alter_configs(
+        self, request: AlterGroupConfigsRequest, _call: CallInfo
+    ) -> AlterGroupConfigsResponse:
+        try:
+            async with self._host.confirmed(request.group) as shard:
+                shard.shares.alter_configs(request)
+        except StreamkeepError as error:
+            return AlterGroupConfigsResponse(error=self._error(request.group, error))
+        return AlterGroupConfigsResponse()
 
     def _error(self, group: str, error: StreamkeepError) -> Error:
         message = to_proto(error)

@@ -19,6 +19,7 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.services.groups import GroupsService
 from streamkeep_broker.services.lag_monitor import LagMonitor
 from streamkeep_broker.services.offsets import OffsetsService
+from streamkeep_broker.services.queues import QueuesService
 from streamkeep_broker.services.restore_points import RestorePointsService
 from streamkeep_broker.services.transaction_participants import ParticipantsService
 from streamkeep_broker.services.transactional_writes import abort_overtaken
@@ -93,6 +94,14 @@ class Hosts:
         self.restore_point_service = RestorePointsService(
             self.peers, self.groups, self.transactions, leadership_check, self._clock
         ).service()
+        self.queue_service = QueuesService(self.groups).service()
+        self._local_handlers: dict[UnaryMethod[Any, Any], UnaryHandler] = {
+            LIST_OFFSETS: self._offsets.list_offsets,
+            **self.group_service.service().unary,
+            **self.queue_service.unary,
+            **self.restore_point_service.unary,
+            **self.transaction_service.unary,
+        }
 
     def background_work(self) -> list[Coroutine[Any, Any, None]]:
         """Return the background coroutines, which the caller runs once the broker is unfenced."""
@@ -168,6 +177,4 @@ class Hosts:
 
     def _local_handler(self, method: UnaryMethod[Any, Any]) -> UnaryHandler:
         """Return the handler for a call that this broker makes to itself."""
-        if method is LIST_OFFSETS:
-            return self._offsets.list_offsets
-        return self.restore_point_service.unary.get(method) or self.transaction_service.unary[method]
+        return self._local_handlers[method]

@@ -6,9 +6,12 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
-from streamkeep_broker.groups.group import Partition
+from streamkeep_broker.groups.group import GroupKind, Partition
 from streamkeep_broker.groups.host import GROUPS_AT_ONCE, GroupHost
 from streamkeep_broker.groups.lag import GroupPositions, GroupUse, LagTracker, OffsetRange, TopicLag
+from streamkeep_broker.groups.queues.describe import unfinished_counts
+from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.shares.calls import count_members
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
@@ -33,6 +36,7 @@ class LagMonitor:
         self._is_wanted = asyncio.Event()
         self._ranges: dict[Partition, OffsetRange] = {}
         self._lags: list[TopicLag] = []
+        self._share_members: dict[str, int] = {}
 
     def latest(self) -> list[tuple[str, TopicLag]]:
         """Return the most recently measured lag of each group in each topic, paired with the topic's name."""
@@ -51,6 +55,7 @@ class LagMonitor:
 
         Log end offsets are read before committed offsets, so that a commit in between cannot inflate the lag.
         """
+        await self._count_share_members()
         await self._update_ranges({each for group, _ in await self._positions() for each in group.offsets})
         self._tracker.begin_round()
         lags: list[TopicLag] = []
@@ -65,10 +70,42 @@ class LagMonitor:
         for shard in self._host:
             topics = self._host.topics
             positions += (
-                (GroupPositions.of(each, topics), GroupUse.of(each, topics)) for each in shard.store.groups
+                (GroupPositions.of(each, topics), GroupUse.of(each, topics))
+                for each in shard.store.groups
+                if not each.share_group and each.kind is not GroupKind.SHARE
+            )
+            positions += (
+                (self._share_positions(each), GroupUse.of(each.group, topics))
+                for each in shard.queues
+                if each.definition.share_group
             )
             await asyncio.sleep(0)
         return positions
+
+    def _share_positions(self, queue: HostedQueue) -> GroupPositions:
+        name, state, unfinished = queue.definition.share_group, queue.state, unfinished_counts(queue)
+        offsets, finished = {}, {}
+        for number, cursor in state.cursors.items():
+            partition = state.header.topic_id, number
+            offsets[partition] = state.lowest_unfinished(number)
+            finished[partition] = cursor.offset - offsets[partition] - unfinished[number]
+        return GroupPositions(name, self._share_members.get(name, 0), offsets, finished)
+
+    async def _count_share_members(self) -> None:
+        """Ask the hosts of the share groups that have queues here. Without an answer, a count stays."""
+        names = sorted(
+            {queue.definition.share_group for shard in self._host for queue in shard.queues} - {""}
+        )
+        self._share_members = {name: self._share_members.get(name, 0) for name in names}
+
+        async def count(name: str) -> None:
+            try:
+                self._share_members[name] = await count_members(self._peers, name)
+            except StreamkeepError as error:
+                _logger.info("cannot count the members of share group %s: %s", name, error)
+
+        for first in range(0, len(names), GROUPS_AT_ONCE):
+            await asyncio.gather(*map(count, names[first : first + GROUPS_AT_ONCE]))
 
     async def _update_ranges(self, partitions: set[Partition]) -> None:
         """Fetch the partitions' start and end offsets from their leaders.

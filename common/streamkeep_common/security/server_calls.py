@@ -3,8 +3,8 @@
 The servers are identified by the settings `broker_principals` and `coordinator_principals`. If both are
 empty, any caller on the default listener may make these calls.
 
-A broker may also forward a Kafka client's administrative request to the active coordinator, as in KIP-590.
-The call then runs with the client's identity and none of the broker's privileges.
+A broker may also forward a Kafka client's administrative request to the active coordinator, as in KIP-590,
+or to a group's host. The call then runs with the client's identity and none of the broker's privileges.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ _FORWARDED_CALLS: Final = frozenset(
         methods.ELECT_LEADERS,
         methods.DESCRIBE_CLUSTER,
         methods.DESCRIBE_QUORUM,
+        methods.ALTER_GROUP_CONFIGS,
         methods.FIND_GROUP_HOSTS,
         methods.FIND_TRANSACTION_HOSTS,
     )

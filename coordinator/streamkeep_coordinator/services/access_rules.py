@@ -38,6 +38,7 @@ from streamkeep_common.authorization.terms import (
 from streamkeep_common.errors import to_proto
 from streamkeep_common.mirroring import is_being_restored
 from streamkeep_common.seams import UnaryMethod
+from streamkeep_common.share_groups import possible_owners
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterMirrorsRequest,
@@ -195,6 +196,15 @@ def _check_create(caller: Caller, topic: NewTopic) -> Refusal:
     return next(filter(None, (caller.check(each, TOPIC, topic.name) for each in needed)), None)
 
 
+def _check_group_host(caller: Caller, name: str) -> Refusal:
+    """Authorize finding the host of a group, of its configs, or of a share group's queue."""
+    if caller.may(DESCRIBE_CONFIGS, GROUP, name) or any(
+        caller.may(DESCRIBE, GROUP, each) for each in possible_owners(name)
+    ):
+        return None
+    return caller.check(DESCRIBE, GROUP, name)
+
+
 _create_topics = each_item(
     methods.CREATE_TOPICS,
     {"topics": _check_create},
@@ -212,7 +222,7 @@ _delete_topics = each_item(
 )
 _find_group_hosts = each_item(
     methods.FIND_GROUP_HOSTS,
-    {"groups": lambda caller, name: caller.check(DESCRIBE, GROUP, name)},
+    {"groups": _check_group_host},
     "hosts",
     lambda name: {"group": name},
 )

@@ -1099,22 +1099,26 @@ class ListGroupsRequest(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    LISTS_CONFIGURED_FIELD_NUMBER: _builtins.int
     after: _builtins.str
     """Only names after this one; empty = from the first."""
     limit: _builtins.int
     """The maximum number of groups to return; 0 = 10,000, which is also the upper limit."""
     share_group: _builtins.str
     """Only the queues of this share group; empty = all groups. Requires feature level 18."""
+    lists_configured: _builtins.bool
+    """List the names that have configs, instead of groups. Requires feature level 18."""
     def __init__(
         self,
         *,
         after: _builtins.str = ...,
         limit: _builtins.int = ...,
         share_group: _builtins.str = ...,
+        lists_configured: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "limit", b"limit", "share_group", b"share_group"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "limit", b"limit", "lists_configured", b"lists_configured", "share_group", b"share_group"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1147,7 +1151,9 @@ class ListGroupsResponse(_message.Message):
 
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """If the request has `share_group` and nothing is loading: the partitions of `__consumer_offsets` that it covers."""
+        """If the request has `share_group` or `lists_configured`: the partitions of `__consumer_offsets` that the list
+        covers. Such a request fails while any is loading.
+        """
 
     def __init__(
         self,

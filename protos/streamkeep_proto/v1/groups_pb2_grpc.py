@@ -109,7 +109,8 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteOffsets(self, request, context):
-        """Deletes committed offsets of topics to which no member subscribes.
+        """Deletes committed offsets of topics to which no member subscribes. For an empty share group, deletes the queues
+        of whole topics.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -88,7 +88,9 @@ class GroupServiceStub:
     FetchOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]
     """The committed offsets of groups."""
     DeleteOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]
-    """Deletes committed offsets of topics to which no member subscribes."""
+    """Deletes committed offsets of topics to which no member subscribes. For an empty share group, deletes the queues
+    of whole topics.
+    """
     ListGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]
     """Lists the groups that this broker hosts. Query every broker to list all groups."""
     DescribeGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]
@@ -114,7 +116,9 @@ class GroupServiceAsyncStub(GroupServiceStub):
     FetchOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]  # type: ignore[assignment]
     """The committed offsets of groups."""
     DeleteOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]  # type: ignore[assignment]
-    """Deletes committed offsets of topics to which no member subscribes."""
+    """Deletes committed offsets of topics to which no member subscribes. For an empty share group, deletes the queues
+    of whole topics.
+    """
     ListGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]  # type: ignore[assignment]
     """Lists the groups that this broker hosts. Query every broker to list all groups."""
     DescribeGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]  # type: ignore[assignment]
@@ -161,7 +165,9 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteOffsetsResponse, _abc.Awaitable[_groups_pb2.DeleteOffsetsResponse]]:
-        """Deletes committed offsets of topics to which no member subscribes."""
+        """Deletes committed offsets of topics to which no member subscribes. For an empty share group, deletes the queues
+        of whole topics.
+        """
 
     @_abc_1.abstractmethod
     def ListGroups(

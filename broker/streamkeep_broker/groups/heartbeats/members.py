@@ -52,7 +52,7 @@ class UnreleasedInstanceError(FencedInstanceError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Heartbeat:
-    """A ConsumerGroupHeartbeat request. A field is None if it is unchanged since the previous request."""
+    """A ConsumerGroupHeartbeat or ShareGroupHeartbeat. A field is None if it has not changed."""
 
     group: str
     member_id: str
@@ -81,8 +81,8 @@ class HeartbeatResult(NamedTuple):
     assignment: frozenset[Partition] | None = None
 
 
-class _Session:
-    """The session of a KIP-848 client.
+class PolledSession:
+    """The session of a Kafka client that sends heartbeats.
 
     It has the interface of the gRPC stream through which the broker pushes messages to a Streamkeep consumer,
     but sends nothing, because Kafka clients only poll.
@@ -90,18 +90,25 @@ class _Session:
 
     def __init__(self, peer: str) -> None:
         self.peer = peer
-        self.reconciliation = Reconciliation()
-
-    @property
-    def was_assigned(self) -> bool:
-        """Whether the client has been sent an assignment in this session."""
-        return self.reconciliation.epoch > JOIN_EPOCH
 
     def send(self, response: MemberResponse) -> None:
         """Discard `response`. A Kafka client learns of changes from the reply to its next heartbeat."""
 
     def end(self, error: StreamkeepError | None) -> None:
         """Do nothing, because the client's next heartbeat finds that the member is gone."""
+
+
+class _Session(PolledSession):
+    """The session of a KIP-848 client."""
+
+    def __init__(self, peer: str) -> None:
+        super().__init__(peer)
+        self.reconciliation = Reconciliation()
+
+    @property
+    def was_assigned(self) -> bool:
+        """Whether the client has been sent an assignment in this session."""
+        return self.reconciliation.epoch > JOIN_EPOCH
 
 
 class HeartbeatMembers:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator
 from heapq import nlargest
 from itertools import islice
@@ -11,7 +12,7 @@ from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.state import WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
-from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, UnfinishedRecord
+from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, QueuePartitionInfo, UnfinishedRecord
 
 MAX_LISTED = 5
 
@@ -46,7 +47,33 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         blocking=[_describe_record(queue, each[0], state.heads[each]) for each in blocking],
         problems=list(islice(_problems(queue), MAX_LISTED)),
         next_due_ms=min(due_ms, default=0),
+        partitions=_describe_partitions(queue),
     )
+
+
+def _describe_partitions(queue: HostedQueue) -> list[QueuePartitionInfo]:
+    """Return the progress in each partition of the queue's topic."""
+    state, unfinished = queue.state, unfinished_counts(queue)
+    return [
+        QueuePartitionInfo(
+            partition=partition,
+            start_offset=state.lowest_unfinished(partition) if partition in state.cursors else 0,
+            lag=unfinished[partition] + _backlog(queue, partition) if source.is_end_known else None,
+        )
+        for partition, source in sorted(queue.reader.sources.items())
+        if partition != DEAD_LETTERS
+    ]
+
+
+def unfinished_counts(queue: HostedQueue) -> Counter[int]:
+    """Return the number of leased, waiting and blocked records in each partition."""
+    counts: Counter[int] = Counter()
+    for each in queue.state:
+        if each.state >= WAITING:
+            counts[each.partition] += each.end - each.start
+    for (partition, _), behind in queue.dispatcher.blocked.items():
+        counts[partition] += len(behind) // 2
+    return counts
 
 
 def _backlog(queue: HostedQueue, partition: int) -> int:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from streamkeep_broker.groups.group import Group, GroupKind
-from streamkeep_broker.groups.membership import check_join
+from streamkeep_broker.groups.membership import check_join, check_name
 from streamkeep_broker.groups.pending_offsets import is_committing
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
@@ -17,6 +17,7 @@ from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.portable import check_state
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
+from streamkeep_broker.groups.shares.membership import check_level, refuse_offsets
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     GroupLoadingError,
@@ -41,6 +42,7 @@ from streamkeep_common.queues import (
     offsets_in,
     unpack_ranges,
 )
+from streamkeep_common.share_groups import share_queue_name
 from streamkeep_proto.v1.group_records_pb2 import GroupRecord
 from streamkeep_proto.v1.groups_pb2 import JoinGroup
 from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, JoinQueue, RestoreQueue
@@ -136,6 +138,8 @@ class Queues:
         check_join(request)
         if request.instance_id or request.subscription.ByteSize():
             raise InvalidGroupRequestError("a member of a queue cannot have an instance id or a subscription")
+        if request.queue.definition.share_group:  # Only its group knows where such a queue starts.
+            self.find(request.group)
         self.create(request.group, request.queue)
 
     def create(self, name: str, expected: JoinQueue, start_offsets: Sequence[int] = ()) -> None:
@@ -164,6 +168,13 @@ class Queues:
                 f"work queues need feature level {QUEUES_FEATURE_LEVEL}, but the cluster is at level {level}"
             )
         check_definition(expected.definition)
+        if share_group := expected.definition.share_group:
+            check_level(self._environment.topics.image)
+            check_name("a group name", share_group)
+            if name != (proper := share_queue_name(share_group, expected.definition.topic)):
+                raise InvalidGroupRequestError(
+                    f"this queue of share group {share_group} must be named {proper}"
+                )
         group = self._store.existing_or_empty(name)
         if group.queue is not None and group.queue != expected.definition:
             raise InconsistentGroupProtocolError(
@@ -230,6 +241,11 @@ class Queues:
         Returns the number of dead letters affected.
         """
         queue = self.find(name)
+        if queue.definition.share_group:
+            raise InvalidGroupRequestError(
+                f"queue {name} belongs to a share group, so it has no dead letters",
+                advice="To deliver records again, reset the group's offsets.",
+            )
         self._topic(end.topic_id, queue.definition.dead_letters)
         state, cursor = queue.state, queue.state.cursors.get(DEAD_LETTERS)
         letters = queue.dispatcher.letters
@@ -279,6 +295,7 @@ class Queues:
         The member must hold their leases, and no other open transaction may be acknowledging them.
         """
         if request.topics:
+            refuse_offsets(self._store.existing_or_empty(request.group))
             self.refuse_commit(request.group)
         if not request.HasField("jobs"):
             return

@@ -1,4 +1,4 @@
-"""Handles Kafka's requests that describe and alter the configs of topics, of brokers and of the cluster."""
+"""Handles Kafka's requests that describe and alter the configs of topics, groups, brokers and the cluster."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from streamkeep_broker.kafka.broker_configs import (
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.configs import check_stays_tiered, describe_topic, setting_changes
 from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder
+from streamkeep_broker.kafka.handlers.group_configs import GroupConfigs
 from streamkeep_broker.kafka.handlers.topics import (
     denial,
     distinct,
@@ -68,8 +69,10 @@ from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 _RESOURCES_PER_TURN: Final = 50
 """The number of resources that DescribeConfigs describes before it lets other tasks run."""
 
-_ALTER_ACCESS: Final = Access([(ALTER, TOPIC)], "For a broker, on the cluster. `alter-configs` is enough.")
-_UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics and brokers have configs.")
+_ALTER_ACCESS: Final = Access(
+    [(ALTER, TOPIC)], "For a broker, on the cluster. `alter-configs` is enough, and a group needs it."
+)
+_UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics, groups and brokers have configs.")
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The resource is listed more than once.")
 _NO_DEFAULTS: Final = Failure(
     ErrorCode.INVALID_REQUEST,
@@ -83,12 +86,16 @@ class ConfigHandlers(Handlers):
     def __init__(self, broker: BrokerServices) -> None:
         super().__init__(broker)
         self._forwarder = Forwarder(broker)
+        self._groups = GroupConfigs(broker)
 
     # --- describing ---
 
     @handles(
         DESCRIBE_CONFIGS,
-        access=Access([(DESCRIBE, TOPIC)], "For a broker, on the cluster. `describe-configs` is enough."),
+        access=Access(
+            [(DESCRIBE, TOPIC)],
+            "For a broker, on the cluster; for a group, on it. `describe-configs` is enough.",
+        ),
     )
     async def describe_configs(self, request: DescribeConfigsRequest, call: Call) -> DescribeConfigsResponse:
         resources, _ = distinct(
@@ -100,6 +107,8 @@ class ConfigHandlers(Handlers):
                 found = self._topic_configs(resource.resource_name, call)
             elif resource.resource_type == ResourceType.BROKER:
                 found = await self._broker_configs(resource, call)
+            elif resource.resource_type == ResourceType.GROUP:
+                found = await self._groups.describe(resource.resource_name, call)
             else:
                 found = _UNSUPPORTED
             results.append(_described(resource, found, request))
@@ -136,7 +145,7 @@ class ConfigHandlers(Handlers):
     @handles(
         LIST_CONFIG_RESOURCES,
         access=Access(
-            [(DESCRIBE, CLUSTER)], "`describe-configs` is enough. Omits topics without `describe`."
+            [(DESCRIBE, CLUSTER)], "`describe-configs` is enough. Omits topics and groups without `describe`."
         ),
     )
     async def list_config_resources(
@@ -147,9 +156,13 @@ class ConfigHandlers(Handlers):
         image, kinds = self.broker.image(), set(request.resource_types) or set(ResourceType)
         if not kinds <= set(ResourceType):
             return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
+        groups = await self._groups.names(call) if ResourceType.GROUP in kinds else []
+        if isinstance(groups, Failure):
+            return ListConfigResourcesResponse(error_code=groups.code)
         names = {
             ResourceType.TOPIC: await select(image.topic_ids, lambda name: call.may(DESCRIBE, TOPIC, name)),
             ResourceType.BROKER: [str(each) for each in image.brokers],
+            ResourceType.GROUP: groups,
         }
         return ListConfigResourcesResponse(
             config_resources=[
@@ -199,9 +212,9 @@ class ConfigHandlers(Handlers):
                 if (each.resource_type, each.resource_name) in duplicates
                 else self._change(each, call, resets_others=resets_others)
                 if each.resource_type == ResourceType.TOPIC
-                else await self._alter_broker(
-                    each, call, validate_only=validate_only, resets_others=resets_others
-                )
+                else await (
+                    self._groups.alter if each.resource_type == ResourceType.GROUP else self._alter_broker
+                )(each, call, validate_only=validate_only, resets_others=resets_others)
                 for each in resources
             ],
             call.info,

@@ -12,6 +12,7 @@ from streamkeep_broker.groups.heartbeats.members import (
     JOIN_EPOCH,
     STATIC_LEAVE_EPOCH,
     Heartbeat,
+    HeartbeatResult,
     UnreleasedInstanceError,
 )
 from streamkeep_broker.groups.records import as_columns
@@ -60,7 +61,9 @@ class ConsumerGroupHandlers(Handlers):
     async def consumer_group_heartbeat(
         self, request: wire.ConsumerGroupHeartbeatRequest, call: Call
     ) -> wire.ConsumerGroupHeartbeatResponse:
-        if failure := _check_access(request, call) or _check_request(request, call.version):
+        if failure := check_subscriber(
+            call, request.group_id, request.subscribed_topic_names
+        ) or _check_request(request, call.version):
             return wire.ConsumerGroupHeartbeatResponse(error_code=failure.code, error_message=failure.message)
         heartbeat = self._heartbeat(request, call)
         try:
@@ -68,18 +71,9 @@ class ConsumerGroupHandlers(Handlers):
             check_principal(self.broker, call, heartbeat.group, sender)
             result = await self.broker.hosts.groups.find(heartbeat.group).heartbeats.heartbeat(heartbeat)
         except StreamkeepError as error:
-            code = _HEARTBEAT_CODES.get(type(error)) or group_error(error)
+            code = heartbeat_error(error)
             return wire.ConsumerGroupHeartbeatResponse(error_code=code, error_message=error.message)
-        response = wire.ConsumerGroupHeartbeatResponse(
-            member_id=heartbeat.member_id, member_epoch=result.epoch, heartbeat_interval_ms=result.interval_ms
-        )
-        if result.assignment is not None:
-            topics = [
-                wire.TopicIdPartitions(topic_id=topic_id, partitions=numbers)
-                for topic_id, numbers in as_columns(result.assignment)
-            ]
-            response.assignment = wire.ConsumerGroupAssignment(topic_partitions=topics)
-        return response
+        return heartbeat_response(heartbeat, result)
 
     def _heartbeat(self, request: wire.ConsumerGroupHeartbeatRequest, call: Call) -> Heartbeat:
         topics, owned = request.subscribed_topic_names, request.topic_partitions
@@ -137,14 +131,32 @@ class ConsumerGroupHandlers(Handlers):
             group_epoch=info.group_epoch,
             assignment_epoch=info.assignment_epoch,
             assignor_name=_ASSIGNOR_NAMES.get(info.assignor, info.assignor),
-            members=[_describe_member(each, call) for each in info.members],
+            members=[describe_member(each, call) for each in info.members],
         )
 
 
-def _check_access(request: wire.ConsumerGroupHeartbeatRequest, call: Call) -> Failure | None:
-    if refusal := check_group(call, READ, request.group_id):
+def heartbeat_error(error: StreamkeepError) -> ErrorCode:
+    """Return Kafka's error code for a failed request about a consumer group or a share group."""
+    return _HEARTBEAT_CODES.get(type(error)) or group_error(error)
+
+
+def heartbeat_response(heartbeat: Heartbeat, result: HeartbeatResult) -> wire.ConsumerGroupHeartbeatResponse:
+    response = wire.ConsumerGroupHeartbeatResponse(
+        member_id=heartbeat.member_id, member_epoch=result.epoch, heartbeat_interval_ms=result.interval_ms
+    )
+    if result.assignment is not None:
+        topics = [
+            wire.TopicIdPartitions(topic_id=topic_id, partitions=numbers)
+            for topic_id, numbers in as_columns(result.assignment)
+        ]
+        response.assignment = wire.ConsumerGroupAssignment(topic_partitions=topics)
+    return response
+
+
+def check_subscriber(call: Call, group: str, topics: Iterable[str] | None) -> Failure | None:
+    if refusal := check_group(call, READ, group):
         return Failure(refusal)
-    for topic in request.subscribed_topic_names or ():
+    for topic in topics or ():
         if refusal := call.check(DESCRIBE, TOPIC, topic):
             return Failure(refusal, f"not authorized to describe topic {topic}")
     return None
@@ -187,7 +199,7 @@ def _find_problem(request: wire.ConsumerGroupHeartbeatRequest, version: int) -> 
     return next((problem for problem, applies in problems.items() if applies), "")
 
 
-def _describe_member(member: MemberInfo, call: Call) -> wire.DescribedConsumer:
+def describe_member(member: MemberInfo, call: Call) -> wire.DescribedConsumer:
     def assignment(topics: Iterable[TopicPartitions]) -> wire.DescribedAssignment:
         visible = [
             wire.NamedTopicPartitions(

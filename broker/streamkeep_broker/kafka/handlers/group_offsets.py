@@ -272,6 +272,8 @@ class GroupOffsetHandlers(Handlers):
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 group, image = shard.store.existing_or_empty(name), self.broker.image()
+                if group.share_group:  # Kafka's clients see it only as a part of its share group.
+                    group = Group(name)
                 if asked.member_epoch >= 0 and is_consumer_group(group):
                     check_sender(group, Identity(asked.member_id or "", generation=asked.member_epoch))
                 unstable = group.unstable if request.require_stable else {}
@@ -296,6 +298,8 @@ class GroupOffsetHandlers(Handlers):
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 group = shard.store.existing(name)
+                if group.kind is GroupKind.SHARE:
+                    return wire.OffsetDeleteResponse(error_code=ErrorCode.GROUP_ID_NOT_FOUND)
                 if (
                     group.kind is GroupKind.CLASSIC
                     and group.member_count

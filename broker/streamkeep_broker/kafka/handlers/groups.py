@@ -383,7 +383,7 @@ class GroupAdminHandlers(Handlers):
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 group = shard.store.groups.get(name)
-                if group is None:
+                if group is None or group.share_group or group.kind is GroupKind.SHARE:
                     return wire.DescribedGroup(group_id=name, group_state="Dead")
                 if group.kind is GroupKind.CLASSIC:
                     return _describe_classic(group)
@@ -404,7 +404,7 @@ class GroupAdminHandlers(Handlers):
                 _list_group(group, call.version)
                 for shard in host.all_shards().values()
                 for group in shard.store.groups
-                if sees_all or call.may(DESCRIBE, GROUP, group.name)
+                if not group.share_group and (sees_all or call.may(DESCRIBE, GROUP, group.name))
             ]
             await host.confirm_all()
         except StreamkeepError as error:
@@ -442,7 +442,7 @@ def _list_group(group: Group, version: int) -> wire.ListedGroup:
         group_id=group.name,
         protocol_type=group.record.protocol_type,
         group_state=(CONSUMER_STATES if is_consumer else _STATES)[state_of(group)],
-        group_type="consumer" if is_consumer else "classic",
+        group_type="share" if group.kind is GroupKind.SHARE else "consumer" if is_consumer else "classic",
     )
 
 

@@ -7,8 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.groups.shares.configs import altered_configs
 from streamkeep_broker.services.access.commits import drop_unreadable
 from streamkeep_broker.services.access.members import Members
+from streamkeep_broker.services.access.shares import check_group, hosted_group, require_access
 from streamkeep_common import methods
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import (
@@ -20,46 +23,68 @@ from streamkeep_common.access.rules import (
     each_item,
     keep_visible,
     require,
+    whole_call,
 )
-from streamkeep_common.authorization.terms import CLUSTER, DELETE, DESCRIBE, GROUP, READ, TRANSACTIONAL_ID
-from streamkeep_common.errors import GroupLoadingError, to_proto
+from streamkeep_common.authorization.terms import (
+    ALTER_CONFIGS,
+    CLUSTER,
+    DELETE,
+    DESCRIBE,
+    DESCRIBE_CONFIGS,
+    GROUP,
+    READ,
+    TRANSACTIONAL_ID,
+)
+from streamkeep_common.errors import GroupLoadingError, StreamkeepError, to_proto
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_proto.v1.groups_pb2 import (
+    AlterGroupConfigsRequest,
+    AlterGroupConfigsResponse,
     CommitOffsetsRequest,
     CommitOffsetsResponse,
     DeleteOffsetsRequest,
     DeleteOffsetsResponse,
+    DescribeGroupConfigsRequest,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
     FetchOffsetsRequest,
     FetchOffsetsResponse,
     GroupPartitions,
+    ListGroupsRequest,
     TopicOffsets,
     TopicPartitions,
 )
 
 
-def group_rules(members: Members) -> Rules:
+def group_rules(members: Members, host: GroupHost) -> Rules:
     return {
         methods.MEMBER_SESSION: Rule(members.guard_session),
-        methods.COMMIT_OFFSETS: Rule(partial(_commit_offsets, members), commits=True),
-        methods.FETCH_OFFSETS: Rule(_fetch_offsets),
-        methods.DELETE_OFFSETS: Rule(_delete_offsets, audited=True),
-        methods.LIST_GROUPS: Rule(visible_page(GROUP, "groups", "group")),
-        methods.DESCRIBE_GROUPS: Rule(_describe_groups),
-        methods.DELETE_GROUPS: Rule(_each_group(methods.DELETE_GROUPS, DELETE, "outcomes"), audited=True),
+        methods.COMMIT_OFFSETS: Rule(partial(_commit_offsets, members, host), commits=True),
+        methods.FETCH_OFFSETS: Rule(partial(_fetch_offsets, host)),
+        methods.DELETE_OFFSETS: Rule(partial(_delete_offsets, host), audited=True),
+        methods.LIST_GROUPS: Rule(_list_groups),
+        methods.DESCRIBE_GROUPS: Rule(partial(_describe_groups, host)),
+        methods.DELETE_GROUPS: Rule(
+            _each_group(host, methods.DELETE_GROUPS, DELETE, "outcomes"), audited=True
+        ),
+        methods.DESCRIBE_GROUP_CONFIGS: Rule(whole_call(_check_describe_configs), between_servers=True),
+        methods.ALTER_GROUP_CONFIGS: Rule(partial(_alter_configs, host), audited=True),
     }
 
 
-def visible_page(resource_type: str, items: str, name: str) -> Guard:
+def visible_page(resource_type: str, items: str, name: str, owner: str = "") -> Guard:
     """Return an access check that removes the items that the caller may not describe from a paged listing.
 
     `items` names the response's list field, and `name` the field with each item's resource name. A caller
-    that may describe the cluster sees everything, as in Kafka's ListGroups.
+    that may describe the cluster sees everything, as in Kafka's ListGroups. If an item has a value in the
+    field `owner`, the ACLs of that name apply instead.
     """
     # Pages with no visible item are skipped. Clients continue after a page's last item, so they could not get
     # past an empty page.
+
+    def resource(item: Any) -> str:
+        return str(getattr(item, owner or name) or getattr(item, name))
 
     async def guard(caller: Caller, request: Any, proceed: Proceed) -> Any:
         while True:
@@ -68,12 +93,18 @@ def visible_page(resource_type: str, items: str, name: str) -> Guard:
             if not page or caller.may(DESCRIBE, CLUSTER):
                 return response
             request.after = getattr(page[-1], name)
-            await keep_visible(page, lambda item: caller.may(DESCRIBE, resource_type, getattr(item, name)))
+            await keep_visible(page, lambda item: caller.may(DESCRIBE, resource_type, resource(item)))
             if page or not response.more:
                 return response
             await asyncio.sleep(0)
 
     return guard
+
+
+async def _list_groups(caller: Caller, request: ListGroupsRequest, proceed: Proceed) -> Any:
+    if caller.info.is_broker and (request.share_group or request.lists_configured):
+        return await proceed(request)
+    return await visible_page(GROUP, "groups", "group", "share_group")(caller, request, proceed)
 
 
 def check_reads_all(caller: Caller, topics: Sequence[TopicOffsets | TopicPartitions]) -> Refusal:
@@ -86,20 +117,26 @@ async def hide_topics(caller: Caller, topics: Sequence[TopicOffsets | TopicParti
 
 
 async def _commit_offsets(
-    members: Members, caller: Caller, request: CommitOffsetsRequest, proceed: Proceed
+    members: Members, host: GroupHost, caller: Caller, request: CommitOffsetsRequest, proceed: Proceed
 ) -> CommitOffsetsResponse:
-    require(members.check(caller, request.group, request.member_id))
-    failures = drop_unreadable(caller, request)
+    if error := require_access(check_group(host, READ, caller, request.group)):
+        return CommitOffsetsResponse(error=error)
+    require(members.check_owner(caller, request.group, request.member_id))
+    is_relayed = caller.info.is_broker and hosted_group(host, request.group).share_group
+    failures = [] if is_relayed else drop_unreadable(caller, request)
     response: CommitOffsetsResponse = await proceed(request)
     response.failures.extend(failures)
     return response
 
 
 async def _fetch_offsets(
-    caller: Caller, request: FetchOffsetsRequest, proceed: Proceed
+    host: GroupHost, caller: Caller, request: FetchOffsetsRequest, proceed: Proceed
 ) -> FetchOffsetsResponse:
     guard = each_item(
-        methods.FETCH_OFFSETS, {"groups": _check_fetch}, "groups", lambda asked: {"group": asked.group}
+        methods.FETCH_OFFSETS,
+        {"groups": partial(_check_fetch, host)},
+        "groups",
+        lambda asked: {"group": asked.group},
     )
     response: FetchOffsetsResponse = await guard(caller, request, proceed)
     for asked, group in zip(request.groups, response.groups, strict=True):
@@ -108,14 +145,14 @@ async def _fetch_offsets(
     return response
 
 
-def _check_fetch(caller: Caller, asked: GroupPartitions) -> Refusal:
+def _check_fetch(host: GroupHost, caller: Caller, asked: GroupPartitions) -> Refusal:
     """Authorize fetching a group's offsets. The caller must be able to describe the group and each topic.
 
     One unauthorized topic fails the fetch for the whole group. If that topic were omitted instead, it would
     seem to have no committed offset, and the consumer would skip or repeat records.
     """
     check_count(len(asked.topics))
-    if refusal := caller.check(DESCRIBE, GROUP, asked.group):
+    if refusal := check_group(host, DESCRIBE, caller, asked.group):
         return refusal
     image = caller.policy.image()
     created_at = (
@@ -129,18 +166,22 @@ def _check_fetch(caller: Caller, asked: GroupPartitions) -> Refusal:
     return next(filter(None, refusals), None)
 
 
-async def _delete_offsets(caller: Caller, request: DeleteOffsetsRequest, proceed: Proceed) -> Any:
-    if refusal := caller.check(DELETE, GROUP, request.group) or check_reads_all(caller, request.topics):
+async def _delete_offsets(
+    host: GroupHost, caller: Caller, request: DeleteOffsetsRequest, proceed: Proceed
+) -> Any:
+    if refusal := check_group(host, DELETE, caller, request.group) or check_reads_all(caller, request.topics):
         return DeleteOffsetsResponse(error=to_proto(refusal))
     return await proceed(request)
 
 
 async def _describe_groups(
-    caller: Caller, request: DescribeGroupsRequest, proceed: Proceed
+    host: GroupHost, caller: Caller, request: DescribeGroupsRequest, proceed: Proceed
 ) -> DescribeGroupsResponse:
-    guard = _each_group(methods.DESCRIBE_GROUPS, DESCRIBE, "groups")
+    guard = _each_group(host, methods.DESCRIBE_GROUPS, DESCRIBE, "groups")
     response: DescribeGroupsResponse = await guard(caller, request, proceed)
     for group in response.groups:
+        if group.configs and not caller.may(DESCRIBE_CONFIGS, GROUP, group.group):
+            group.configs.clear()
         await keep_visible(group.missing_topics, caller.sees_topic)
         await keep_visible(group.pending_transactions, partial(caller.may, DESCRIBE, TRANSACTIONAL_ID))
         for member in group.members:
@@ -151,6 +192,27 @@ async def _describe_groups(
     return response
 
 
-def _each_group(method: UnaryMethod[Any, Any], operation: str, answers: str) -> Guard:
-    checks = {"groups": lambda caller, name: caller.check(operation, GROUP, name)}
+def _check_describe_configs(caller: Caller, request: DescribeGroupConfigsRequest) -> Refusal:
+    return None if caller.info.is_broker else caller.check(DESCRIBE_CONFIGS, GROUP, request.group)
+
+
+async def _alter_configs(
+    host: GroupHost, caller: Caller, request: AlterGroupConfigsRequest, proceed: Proceed
+) -> Any:
+    """Require `alter-configs` to change configs, and a consumer's right to create a share group."""
+    name, changes_configs = request.group, True
+    if request.creates_share_group:
+        require(caller.check(READ, GROUP, name))
+        try:
+            current = host.find(name).store.groups.configs.get(name, {})
+            changes_configs = altered_configs(current, request) != current
+        except StreamkeepError as error:
+            return AlterGroupConfigsResponse(error=to_proto(error))
+    if changes_configs:
+        require(caller.check(ALTER_CONFIGS, GROUP, name))
+    return await proceed(request)
+
+
+def _each_group(host: GroupHost, method: UnaryMethod[Any, Any], operation: str, answers: str) -> Guard:
+    checks = {"groups": partial(check_group, host, operation)}
     return each_item(method, checks, answers, lambda name: {"group": name})

@@ -7,10 +7,10 @@ from itertools import chain
 
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.services.access.commits import drop_unreadable
+from streamkeep_broker.services.access.shares import hosted_group
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import Proceed, check_count, require
 from streamkeep_common.authorization.terms import GROUP, READ, TOPIC
-from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Pieces, ServerStream
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, MemberRequest, MemberResponse, Subscription
 
@@ -28,16 +28,13 @@ class Members:
         An existing member can be used only by the principal that it joined as. Knowing a member id proves
         nothing, because DescribeGroups reveals member ids.
         """
-        if refusal := caller.check(READ, GROUP, name):
-            return refusal
-        try:
-            group = self._host.find(name).store.groups.get(name)
-        except StreamkeepError:  # The handler hits the same error and reports it.
-            return None
-        if group is not None:
-            for each in (member_id, group.instances.get(instance_id, "")):
-                if group.principal_of(each) not in ("", caller.principal):
-                    return caller.refuse(f"member {each!r} of group {name!r} belongs to another principal")
+        return caller.check(READ, GROUP, name) or self.check_owner(caller, name, member_id, instance_id)
+
+    def check_owner(self, caller: Caller, name: str, member_id: str, instance_id: str = "") -> Refusal:
+        group = hosted_group(self._host, name)
+        for each in (member_id, group.instances.get(instance_id, "")):
+            if group.principal_of(each) not in ("", caller.principal):
+                return caller.refuse(f"member {each!r} of group {name!r} belongs to another principal")
         return None
 
     async def guard_session(
@@ -86,7 +83,10 @@ class _CheckedSession:
         request = await self._stream.receive()
         if request is None:
             return None
-        if request.HasField("join"):
+        if request.join.queue.definition.share_group:  # The host checks that the queue has this definition.
+            if not self.info.is_broker:
+                require(self._caller.refuse("only brokers may join a share group's queue"))
+        elif request.HasField("join"):
             join = request.join
             require(self._members.check(self._caller, join.group, join.member_id, join.instance_id))
             self._group = join.group

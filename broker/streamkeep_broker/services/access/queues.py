@@ -3,21 +3,36 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.services.access.shares import check_group, hosted_group, require_access
 from streamkeep_common import methods
 from streamkeep_common.access.caller import Caller, Refusal
-from streamkeep_common.access.rules import Proceed, Rule, Rules, require, whole_call
+from streamkeep_common.access.rules import Proceed, Rule, Rules, require
 from streamkeep_common.authorization.terms import ALTER, DELETE, DESCRIBE, GROUP, READ, TOPIC
-from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
-from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, DescribeQueueRequest, DescribeQueueResponse
+from streamkeep_common.errors import AuthorizationFailedError
+from streamkeep_common.queues import topics_of
+from streamkeep_common.share_groups import owning_group, possible_owners
+from streamkeep_proto.v1.queues_pb2 import (
+    AlterQueueRequest,
+    AlterQueueResponse,
+    DescribeQueueRequest,
+    DescribeQueueResponse,
+)
 
 
 def queue_rules(host: GroupHost) -> Rules:
     return {
-        methods.ALTER_QUEUE: Rule(whole_call(partial(_check_alter, host)), audited=True),
-        methods.DESCRIBE_QUEUE: Rule(_describe),
+        methods.ALTER_QUEUE: Rule(partial(_alter, host), audited=True),
+        methods.DESCRIBE_QUEUE: Rule(partial(_describe, host)),
     }
+
+
+async def _alter(host: GroupHost, caller: Caller, request: AlterQueueRequest, proceed: Proceed) -> Any:
+    if error := require_access(_check_alter(host, caller, request)):
+        return AlterQueueResponse(error=error)
+    return await proceed(request)
 
 
 def _check_alter(host: GroupHost, caller: Caller, request: AlterQueueRequest) -> Refusal:
@@ -25,17 +40,24 @@ def _check_alter(host: GroupHost, caller: Caller, request: AlterQueueRequest) ->
 
     Creating or restoring a queue also needs one on its dead-letter topic, as joining it does.
     """
-    if refusal := _check_right(caller, GROUP, request.queue):
-        return refusal
+    existing = hosted_group(host, request.queue).queue
     if request.WhichOneof("change") in ("create", "restore"):
+        # The handler refuses a definition that does not fit the name, or the queue that has it.
         definition = (request.create if request.HasField("create") else request.restore).queue.definition
-        for name in (definition.topic, definition.dead_letters):
-            if refusal := _check_right(caller, TOPIC, name):
-                return refusal
-    try:
-        topic = host.find(request.queue).queues.find(request.queue).definition.topic
-    except StreamkeepError:  # There is no such queue here, nor can there be before the handler runs.
-        return None
+        if definition.share_group and caller.info.is_broker:
+            return None
+        resources = [
+            (GROUP, owning_group(request.queue, definition)),
+            *((TOPIC, each) for each in topics_of(definition)),
+        ]
+        refusal = next(filter(None, (_check_right(caller, *each) for each in resources)), None)
+    else:
+        names = [owning_group(request.queue, existing), *(() if existing else possible_owners(request.queue))]
+        is_operator = any(caller.may(DELETE, GROUP, each) for each in names)
+        refusal = check_group(host, DELETE if is_operator else READ, caller, request.queue)
+    if refusal or existing is None:  # No queue can appear here before the handler runs.
+        return refusal
+    topic = existing.topic
     refusal = _check_right(caller, TOPIC, topic)
     if refusal is None or caller.sees_topic(topic):
         return refusal
@@ -52,14 +74,19 @@ def _check_right(caller: Caller, resource_type: str, name: str) -> Refusal:
     )
 
 
-async def _describe(caller: Caller, request: DescribeQueueRequest, proceed: Proceed) -> DescribeQueueResponse:
+async def _describe(
+    host: GroupHost, caller: Caller, request: DescribeQueueRequest, proceed: Proceed
+) -> DescribeQueueResponse:
     """Authorize describing a work queue.
 
     The caller must be allowed to see both the queue and its topic, because the result reveals the topic's
     offsets.
     """
-    require(caller.check(DESCRIBE, GROUP, request.queue))
+    if error := require_access(check_group(host, DESCRIBE, caller, request.queue)):
+        return DescribeQueueResponse(error=error)
     response: DescribeQueueResponse = await proceed(request)
+    if caller.info.is_broker and response.queue.definition.share_group:
+        return response
     if response.HasField("queue") and not caller.sees_topic(response.queue.definition.topic):
         require(caller.refuse(f"the caller may not describe the topic of queue {request.queue!r}"))
     return response
