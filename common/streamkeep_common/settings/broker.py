@@ -314,7 +314,7 @@ BROKER_SETTINGS = SettingsTable(
         ),
         (
             "kafka_share_heartbeat_interval_ms",
-            duration(500, _MINUTE_MS),
+            duration(500, 15_000),
             "5000",
             "How often a share consumer sends a heartbeat, but at least three times per session timeout. A "
             "group's `share.heartbeat.interval.ms` overrides this.",

@@ -44,7 +44,8 @@ class ShareGroupHandlers(Handlers):
         self, request: wire.ShareGroupHeartbeatRequest, call: Call
     ) -> wire.ShareGroupHeartbeatResponse:
         name, topics, host = request.group_id, request.subscribed_topic_names, self.broker.hosts.groups
-        if failure := check_subscriber(call, name, topics) or _check_request(request):
+        denial = check_subscriber(call, name, topics) if name else None
+        if failure := denial or _check_request(request):
             return wire.ShareGroupHeartbeatResponse(error_code=failure.code, error_message=failure.message)
         heartbeat = Heartbeat(
             group=name,
@@ -104,6 +105,7 @@ class ShareGroupHandlers(Handlers):
 def _check_request(request: wire.ShareGroupHeartbeatRequest) -> Failure | None:
     topics = request.subscribed_topic_names or ()
     problems = {
+        "the group id must not be empty": not request.group_id,
         "the member id and the rack must not be empty": "" in (request.member_id, request.rack_id),
         "the member epoch must not be below -1": request.member_epoch < _LEAVE_EPOCH,
         "a joining member needs topic names": request.member_epoch == JOIN_EPOCH and not topics,

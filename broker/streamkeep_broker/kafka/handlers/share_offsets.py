@@ -125,10 +125,11 @@ class ShareOffsetHandlers(Handlers):
                         await self._reset(name, topic, starts, call)
         except StreamkeepError as error:
             outcome = Failure(heartbeat_error(error), error.message)
+            topics = [(asked, topic) for asked, topic in topics if isinstance(topic, Failure)]
         return wire.AlterShareGroupOffsetsResponse(
             error_code=outcome.code,
             error_message=outcome.message,
-            responses=[_altered(asked, topic, outcome) for asked, topic in topics],
+            responses=[_altered(asked, topic) for asked, topic in topics],
         )
 
     async def _reset(self, name: str, topic: TopicImage, starts: Mapping[int, int], call: Call) -> None:
@@ -218,8 +219,8 @@ def _check_start(topic: TopicImage | Failure, start: wire.PartitionStart) -> Fai
     return None
 
 
-def _altered(asked: wire.TopicStarts, topic: TopicImage | Failure, outcome: Failure) -> wire.AlteredTopic:
-    results = ((each.partition_index, _check_start(topic, each) or outcome) for each in asked.partitions)
+def _altered(asked: wire.TopicStarts, topic: TopicImage | Failure) -> wire.AlteredTopic:
+    results = ((each.partition_index, _check_start(topic, each) or SUCCESS) for each in asked.partitions)
     partitions = [
         wire.AlteredPartition(partition_index=number, error_code=result.code, error_message=result.message)
         for number, result in results

@@ -253,7 +253,7 @@ async def test_a_broker_describes_its_own_configs_and_the_defaults_for_topics(cl
     assert values["advertised.listeners"] == f"KAFKA://{cluster.kafka_bootstrap.split(',')[1]}"
     assert (await describe(client, "1", ResourceType.BROKER)).error_code == ErrorCode.INVALID_REQUEST
     assert (await describe(client, "", ResourceType.BROKER)).configs == []
-    assert (await describe(client, "g", 32)).error_code == ErrorCode.INVALID_REQUEST
+    assert (await describe(client, "g", 16)).error_code == ErrorCode.INVALID_REQUEST
     change = (ConfigOperation.SET, "log.retention.ms", "1")
     assert await alter(client, "2", change, kind=ResourceType.BROKER) == ErrorCode.INVALID_REQUEST
     no_throttle = (ConfigOperation.DELETE, "leader.replication.throttled.rate", None)

@@ -51,7 +51,7 @@ async def find(world, name, through=1):
 
 def shards(world):
     return [
-        shard for each in world.brokers.values() for shard in each.machine.component.services.hosts.groups
+        shard for each in world.brokers.values() for shard in each.machine.component._services.hosts.groups
     ]
 
 
@@ -130,7 +130,7 @@ async def test_members_and_configs_survive_their_host_and_a_silent_member_is_rem
 async def test_a_name_belongs_to_one_kind_of_group_even_while_it_is_empty(world, group):
     assert not await group.reset("orders", 0)
     assert await RawConsumer(group.client, "work", "c").join() == ErrorCode.GROUP_ID_NOT_FOUND
-    assert await commit(group.client, "work", {("orders", 0): 1}) == [ErrorCode.INCONSISTENT_GROUP_PROTOCOL]
+    assert await commit(group.client, "work", {("orders", 0): 1}) == [ErrorCode.GROUP_ID_NOT_FOUND]
     (await world.admin.alter_group_offsets("work.share.mail", {("mail", 0): 0})).values_or_raise()
     for name in ("work.share.mail", "work.share.orders"):
         other = await find(world, name)
@@ -148,7 +148,7 @@ async def test_only_an_empty_group_is_reset_or_deleted(world, group):
     codes = {await group.reset("orders", 1), await group.delete_offsets("mail"), await group.delete()}
     assert codes == {ErrorCode.NON_EMPTY_GROUP}
     with pytest.raises(GroupNotEmptyError):
-        await calls.delete_queue(world.broker.services.hosts.peers, "work.share.orders")
+        await calls.delete_queue(world.broker._services.hosts.peers, "work.share.orders")
     await group.heartbeat(-1)
     assert (await group.reset("orders", 1), await group.delete_offsets("mail")) == (0, 0)
     assert await group.reset("orders", -1) == ErrorCode.INVALID_REQUEST
@@ -173,7 +173,7 @@ async def test_an_unreachable_host_gives_an_error_instead_of_a_partial_result(wo
 async def test_listings_and_lag_metrics_show_the_group_and_it_never_expires(world, group):
     assert not await group.reset("orders", 1)
     with patch.object(
-        type(world.broker.services.hosts.groups.retention_clock), "expiry_time_ms", return_value=2**60
+        type(world.broker._services.hosts.groups.retention_clock), "expiry_time_ms", return_value=2**60
     ):
         for shard in shards(world):
             await shard.expire()
