@@ -51,7 +51,7 @@ class QueueMetrics:
         info = describe_queue(queue, now_ms)
         for state in STATES:
             self._records.labels(info.queue, state).set(getattr(info, state))
-        for outcome in OUTCOMES:
+        for outcome in (*OUTCOMES, "discarded") if queue.definition.share_group else OUTCOMES:
             self._outcomes.labels(info.queue, outcome).inc(queue.dispatcher.outcomes[outcome])
         self._oldest.labels(info.queue).set(max(0, now_ms - (info.oldest.timestamp_ms or now_ms)) / 1000)
         self._oldest_lease.labels(info.queue).set(info.oldest_lease_ms / 1000)

@@ -40,8 +40,8 @@ class Peers:
         self._broker_id = broker_id
         self._network = network
         self._local_handler = local_handler
-        self._channels: dict[int, tuple[str, Channel]] = {}
-        self._is_closed = False
+        self._channels: dict[tuple[int, int], tuple[str, Channel]] = {}
+        self.is_closed = False
         self._waiting: dict[asyncio.Timeout, int] = {}
         """The target broker id of each call in flight, keyed by the call's timeout."""
 
@@ -76,27 +76,30 @@ class Peers:
         finally:
             self._waiting.pop(timeout, None)
 
-    async def open(self, broker_id: int, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
-        """Start a stream. It uses the network even if the broker is this one."""
-        return (await self._channel(broker_id)).open(method)
+    async def open(self, broker_id: int, method: StreamMethod[Q, R], *, lane: int = 0) -> ClientStream[Q, R]:
+        """Start a stream. It uses the network even if the broker is this one.
+
+        Each `lane` has its own connection, because one carries a limited number of streams.
+        """
+        return (await self._channel(broker_id, lane)).open(method)
 
     async def close(self) -> None:
-        self._is_closed = True
+        self.is_closed = True
         channels, self._channels = self._channels, {}
         for _, channel in channels.values():
             await channel.close()
 
-    async def _channel(self, broker_id: int) -> Channel:
-        if self._is_closed:
+    async def _channel(self, broker_id: int, lane: int = 0) -> Channel:
+        if self.is_closed:
             raise ShuttingDownError("this broker is stopping")
         broker = self.image.brokers.get(broker_id)
         if broker is None:
             raise LeaderNotAvailableError("the partition has no leader")
-        address, known = self._channels.get(broker_id, ("", None))
+        address, known = self._channels.get((broker_id, lane), ("", None))
         if known is not None and address == broker.address:
             return known
         channel = self._network.dial(broker.address)
-        self._channels[broker_id] = (broker.address, channel)
+        self._channels[broker_id, lane] = (broker.address, channel)
         if known is not None:
             await known.close()
         return channel

@@ -26,6 +26,7 @@ from streamkeep_broker.kafka.handlers.records import RecordHandlers
 from streamkeep_broker.kafka.handlers.sasl import SaslHandlers
 from streamkeep_broker.kafka.handlers.share_groups import ShareGroupHandlers
 from streamkeep_broker.kafka.handlers.share_offsets import ShareOffsetHandlers
+from streamkeep_broker.kafka.handlers.share_records import ShareRecordHandlers
 from streamkeep_broker.kafka.handlers.topics import TopicHandlers
 from streamkeep_broker.kafka.handlers.transactions import TransactionHandlers
 from streamkeep_broker.kafka.handlers.users import UserHandlers
@@ -82,6 +83,7 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     ShareOffsetHandlers,
     GroupOffsetHandlers,
     RecordHandlers,
+    ShareRecordHandlers,
     LogOffsetHandlers,
     ProducerHandlers,
     TransactionHandlers,

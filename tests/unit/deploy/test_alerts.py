@@ -86,6 +86,9 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepQueueJobsExpired": {
         f'streamkeep_queue_outcomes_total{{{QUEUE}, outcome="expired"}}': "rising"
     },
+    "StreamkeepShareGroupDroppedRecords": {
+        f'streamkeep_queue_outcomes_total{{{QUEUE}, outcome="discarded"}}': "rising"
+    },
     "StreamkeepQueueAtLimit": {f"streamkeep_queue_at_limit{{{QUEUE}}}": "1"},
     "StreamkeepQueueJobStuck": {f"streamkeep_queue_oldest_lease_seconds{{{QUEUE}}}": "4000"},
     "StreamkeepMirrorLagging": {f'streamkeep_mirror_lag_seconds{{{LABELS}, link="l"}}': "45"},

@@ -151,6 +151,8 @@ class Dispatcher:
         self._skips: dict[int, tuple[int, int]] = {}
         """The read position before and after each partition's latest reset."""
         self._orders_by_key = definition.orders_by_key
+        # A share group's members are brokers. No record crashes them, and each takes only some partitions.
+        self._keeps_history = not definition.share_group
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self._workers = Workers(state)
@@ -222,6 +224,9 @@ class Dispatcher:
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
         for each in self.held(member_id, unpack_ranges(settlement.dead)):
             self.state.header.letters += self._finish([each], "dead")
+        if settlement.HasField("discarded"):
+            for each in self.held(member_id, unpack_ranges(settlement.discarded)):
+                self.state.header.discarded += self._finish([each], "discarded")
         delays_ms = settlement.release_delays_ms or repeat(0)
         for released, delay_ms in zip(unpack_ranges(settlement.released), delays_ms, strict=False):
             for each in self.held(member_id, [released]):
@@ -278,7 +283,8 @@ class Dispatcher:
 
     def _wait(self, each: Range, outcome: str, due_ms: int = 0) -> None:
         self.outcomes[outcome] += each.end - each.start
-        self.state.put(each._replace(state=WAITING, time_ms=due_ms))
+        history = each.history if self._keeps_history else NO_HISTORY
+        self.state.put(each._replace(state=WAITING, time_ms=due_ms, history=history))
 
     def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
         """Return the offset ranges in `state` between two offsets, in lists of successive ranges.
@@ -457,6 +463,7 @@ class Dispatcher:
     def _lease_due(self, turn: Turn, records: Records, lane: Lane, *, is_sharing: bool) -> None:
         """Lease a lane's records. While `is_sharing`, half of each member and of the turn is left over."""
         workers, limits = self._workers, self._limits
+        workers.turn_to(lane.partition)
         while self._is_open(turn) and (each := self._due.first(lane, turn.now_ms)) is not None:
             if is_sharing and (
                 2 * turn.records_left < limits.turn_records or 2 * turn.bytes_left < limits.turn_bytes
@@ -500,6 +507,7 @@ class Dispatcher:
         """
         limit, is_live = self._end_of(partition), partition != DEAD_LETTERS
         backlog = min(limit, records.end_offset(partition)) - self.state.cursors[partition].offset
+        self._workers.turn_to(partition)
         share = self._workers.share_of(backlog)
         while self._is_open(turn) and not self.is_at_limit:
             start = self.state.cursors[partition].offset

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import cached_property
 from itertools import accumulate
 from operator import add, length_hint
+from typing import TypeVar
 
 from crc32c import crc32c
 
@@ -33,6 +34,8 @@ from streamkeep_common.records import (
 from streamkeep_common.records.codecs import decompress
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
+
+T = TypeVar("T")
 
 CACHE_BYTES = 64 * MIB
 """The memory for the batches of all queues of a broker: half as they are stored, and half decoded."""
@@ -107,8 +110,8 @@ class Frame:
         self.base_offset = batch.base_offset
         self.next_offset = batch.base_offset + batch.last_offset_delta + 1
         self.leader_epoch = batch.leader_epoch
-        has_append_time = batch.leader_flags & LOG_APPEND_TIME
-        self.max_timestamp_ms = batch.append_time_ms if has_append_time else batch.max_timestamp_ms
+        self._has_append_time = bool(batch.leader_flags & LOG_APPEND_TIME)
+        self.max_timestamp_ms = batch.append_time_ms if self._has_append_time else batch.max_timestamp_ms
         self.size_bytes = FRAME_HEADER_BYTES + len(batch.records)
         self.memory_bytes = _FRAME_OVERHEAD_BYTES + self.size_bytes
         self.is_data = not (is_hidden or batch.attributes & CONTROL)
@@ -193,19 +196,27 @@ class Frame:
     def _slice(self, offsets: Sequence[int]) -> bytes:
         columns, indexes = self._columns, self._indexes(offsets)
         keys, headers = columns.keys, columns.headers
-        values = [columns.values[index] for index in indexes]
+        values = _pick(columns.values, indexes)
         is_large = self._codec is not Codec.NONE and sum(map(len, filter(None, values))) > 64 * KIB
         return compacted_frame(
             offsets[0],
             offsets[-1] + 1,
-            Stamp(self.leader_epoch, 0),
+            Stamp(self.leader_epoch, self.max_timestamp_ms, LOG_APPEND_TIME)
+            if self._has_append_time
+            else Stamp(self.leader_epoch, 0),
             offsets=offsets,
-            keys=[None] * len(indexes) if keys is None else [keys[index] for index in indexes],
+            keys=[None] * len(indexes) if keys is None else _pick(keys, indexes),
             values=values,
-            timestamps_ms=[columns.timestamps_ms[index] for index in indexes],
+            timestamps_ms=_pick(columns.timestamps_ms, indexes),
             headers=headers and {new: headers[old] for new, old in enumerate(indexes) if old in headers},
             codec=self._codec if is_large else Codec.NONE,
         )
+
+
+def _pick(column: Sequence[T], indexes: Sequence[int]) -> Sequence[T]:
+    if isinstance(indexes, range):
+        return column[indexes.start : indexes.stop]
+    return [column[index] for index in indexes]
 
 
 class FrameCache:

@@ -18,7 +18,7 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
-from streamkeep_broker.groups.queues.links import Link, QueueStream, Quota
+from streamkeep_broker.groups.queues.links import Link, NoQuota, QueueStream, Quota
 from streamkeep_broker.groups.queues.portable import export_state, import_state
 from streamkeep_broker.groups.queues.reader import UNKNOWN, TopicReader
 from streamkeep_broker.groups.queues.state import END, Cursor
@@ -137,7 +137,7 @@ class HostedQueue:
         self._write()
 
     def _write(self) -> None:
-        finished_count = self.dispatcher.outcomes["acknowledged"] + self.dispatcher.outcomes["dead"]
+        finished_count = sum(self.dispatcher.outcomes[each] for each in ("acknowledged", "dead", "discarded"))
         if finished_count != self._finished_count:
             self._finished_count = finished_count
             self.state.header.worked_in_mirror = self._mirror_mark or self.state.header.worked_in_mirror
@@ -186,6 +186,10 @@ class HostedQueue:
     # --- members ---
 
     def receive(self, member_id: str, stream: QueueStream, quota: Quota, request: QueueRequest) -> None:
+        if self.definition.share_group:
+            quota = NoQuota()
+        elif request.partitions or any(each.HasField("discarded") for each in request.settlements):
+            raise InvalidRequestError("only a share group's queue can filter partitions or discard records")
         link = self.links.get(member_id)
         if link is None or link.stream is not stream:
             if not request.HasField("held"):
@@ -249,9 +253,8 @@ class HostedQueue:
         """
         now_ms = self._environment.clock.now_ms()
         answers = {
-            member_id: link for member_id, link in self.links.items() if self._settle(member_id, link, now_ms)
+            link: self._answer(each) for each, link in self.links.items() if self._settle(each, link, now_ms)
         }
-        responses = [(link, self._answer(member_id), 0) for member_id, link in answers.items()]
         self._forget_departed()
         ready = {
             each: link for each, link in self.links.items() if link.held is None and self.is_connected(each)
@@ -262,7 +265,11 @@ class HostedQueue:
         for each, link in self.links.items():
             offers[each] = link.offer(is_ready=each in ready and each not in delays_s)
         turn = self.dispatcher.lease(offers, self.reader, now_ms)
-        responses += self._leases(turn)
+        leases = list(self._leases(turn))
+        for link, response, _ in leases:  # One message costs less than two.
+            if link in answers:
+                response.MergeFrom(answers.pop(link))
+        responses = [(link, answer, 0) for link, answer in answers.items()] + leases
         self._cache.trim()
         waits_s = list(delays_s.values())
         if turn.is_exhausted:

@@ -10,7 +10,7 @@ from streamkeep_broker.groups.presence import MemberStream
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_common.errors import InvalidRequestError
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import MAX_PARTITIONS_PER_TOPIC, MIB
 from streamkeep_common.queues import (
     DEFAULT_MAX_FAILURES,
     DEFAULT_MAX_LOSSES,
@@ -49,6 +49,16 @@ class Quota(Protocol):
     def charge_bytes(self, size_bytes: int) -> None: ...
 
 
+class NoQuota:
+    """The quota of a broker that works for a share consumer, and charges that consumer itself."""
+
+    def delay_s(self) -> float:
+        return 0.0
+
+    def charge_bytes(self, size_bytes: int) -> None:
+        pass
+
+
 class Link:
     """A queue member's current connection, and the requests on it that have not been applied yet."""
 
@@ -73,6 +83,7 @@ class Link:
         self.settlements: deque[tuple[Settlement, int]] = deque()
         """The member's reported outcomes that have not been applied yet, each with its number of offsets."""
         self.unapplied = 0
+        self._partitions: frozenset[int] = frozenset()
         self._cache = cache
         self._wake = wake
         self._unsent_bytes = 0
@@ -87,7 +98,7 @@ class Link:
         if request.HasField("byte_limit"):
             room_bytes = min(room_bytes, request.byte_limit - self.leased_bytes)
         limits = request.max_failures or DEFAULT_MAX_FAILURES, request.max_losses or DEFAULT_MAX_LOSSES
-        return Offer(request.capacity, room_bytes if is_ready else 0, *limits)
+        return Offer(request.capacity, room_bytes if is_ready else 0, *limits, self._partitions)
 
     def send(self, response: MemberResponse, size_bytes: int) -> None:
         """Send a response, whose leases take `size_bytes` of the broker's memory until they are written."""
@@ -111,6 +122,9 @@ class Link:
         """
         if request.capacity > MAX_HELD:
             raise InvalidRequestError(f"a member of a queue can hold at most {MAX_HELD} records")
+        if len(request.partitions) > MAX_PARTITIONS_PER_TOPIC:
+            raise InvalidRequestError(f"a topic has at most {MAX_PARTITIONS_PER_TOPIC} partitions")
+        self._partitions = frozenset(request.partitions)
         self.request = QueueRequest(
             capacity=request.capacity,
             byte_limit=request.byte_limit if request.HasField("byte_limit") else None,
@@ -119,6 +133,7 @@ class Link:
         )
         for each in request.settlements:
             count = 1 + sum(map(check_ranges, (each.acknowledged, each.dead, each.released, each.retried)))
+            count += check_ranges(each.discarded) if each.HasField("discarded") else 0
             delays_ms = each.delays_ms
             if len(delays_ms) != len(each.retried.starts) or max(delays_ms, default=0) > MAX_DELAY_MS:
                 raise InvalidRequestError(f"each retried range needs a delay of at most {MAX_DELAY_MS} ms")

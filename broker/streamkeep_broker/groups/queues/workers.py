@@ -6,7 +6,7 @@ of crashing workers goes to a member that holds nothing else.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -26,6 +26,8 @@ class Offer(NamedTuple):
     room_bytes: int = 2**63
     max_failures: int = DEFAULT_MAX_FAILURES
     max_losses: int = DEFAULT_MAX_LOSSES
+    partitions: frozenset[int] = frozenset()
+    """Empty stands for all."""
 
 
 @dataclass(slots=True, eq=False)
@@ -34,6 +36,7 @@ class Worker:
 
     member_id: str
     number: int = 0
+    partitions: frozenset[int] = frozenset()
     leased: int = 0
     room: int = 0
     room_bytes: int = 0
@@ -51,7 +54,9 @@ class Workers:
 
     def __init__(self, state: QueueState) -> None:
         self.open: dict[Worker, None] = {}
-        """The workers that can take more in this turn, in the order in which they are served."""
+        """The workers that can take more of the current partition, in the order in which they are served."""
+        self._is_filtered = False
+        self._line: list[Worker] = []
         self._state = state
         self._workers: dict[str, Worker] = {}
         self._bits = self._served = self._isolating = self._now_ms = 0
@@ -69,7 +74,7 @@ class Workers:
             worker.number = number = state.holder(member_id).number
             worker.leased, is_isolating = state.records[number], state.suspects[number] > 0
             worker.room = 0 if is_isolating else offers[member_id].capacity - worker.leased
-            worker.room_bytes = offers[member_id].room_bytes
+            worker.room_bytes, worker.partitions = offers[member_id].room_bytes, offers[member_id].partitions
             worker.retry_room = (worker.room + (not worker.is_owed_new)) // 2
             if worker not in self._draining:
                 worker.draining_since_ms = None
@@ -77,8 +82,18 @@ class Workers:
             self._isolating += is_isolating
         self._draining = set()
         has_room = (each for each in self._workers.values() if each.room > 0 and each.room_bytes > 0)
-        order = sorted(has_room, key=lambda each: (each.leased, each.served))
-        self.open = {} if state.header.is_paused else dict.fromkeys(order)
+        self._line = [] if state.header.is_paused else list(has_room)
+        self._is_filtered = any(each.partitions for each in self._line)
+        self._open(self._line)
+
+    def turn_to(self, partition: int) -> None:
+        """Choose only among the workers that take this partition, until the next call."""
+        if self._is_filtered:
+            takers = (each for each in self._line if partition in each.partitions or not each.partitions)
+            self._open(each for each in takers if each.room > 0 and each.room_bytes > 0)
+
+    def _open(self, workers: Iterable[Worker]) -> None:
+        self.open = dict.fromkeys(sorted(workers, key=lambda each: (each.leased, each.served)))
 
     def share_of(self, count: int) -> int:
         """Return how many of `count` records each worker should get, so that all have some."""

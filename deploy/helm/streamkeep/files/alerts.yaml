@@ -213,6 +213,14 @@ groups:
     expr: sum by (namespace, queue) (increase(streamkeep_queue_outcomes_total{outcome="expired"}[15m])) > 0
     labels: {severity: warning}
     annotations: {summary: "records were deleted before queue {{ $labels.queue }} had finished them"}
+  # The second half covers records that are dropped before a new host's first scrape.
+  - alert: StreamkeepShareGroupDroppedRecords
+    expr: >-
+      sum by (namespace, queue) (increase(streamkeep_queue_outcomes_total{outcome="discarded"}[15m])) > 0
+      or sum by (namespace, queue) (streamkeep_queue_outcomes_total{outcome="discarded"}
+      unless streamkeep_queue_outcomes_total{outcome="discarded"} offset 15m) > 0
+    labels: {severity: warning}
+    annotations: {summary: "the share group of queue {{ $labels.queue }} has dropped records that were rejected or reached the delivery limit"}
   - alert: StreamkeepQueueAtLimit
     expr: max by (namespace, queue) (streamkeep_queue_at_limit) == 1
     for: 5m

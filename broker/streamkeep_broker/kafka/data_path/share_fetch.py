@@ -1,0 +1,204 @@
+"""Acquires the records of a ShareFetch request, waiting until there are enough or the time is up."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+from streamkeep_broker.broker_services import BrokerServices
+from streamkeep_broker.kafka.call import Call
+from streamkeep_broker.kafka.data_path.fetch import MAX_RESPONSE_BYTES
+from streamkeep_broker.kafka.data_path.share_acknowledge import (
+    UNKNOWN_PARTITION,
+    Outcomes,
+    readable_topic,
+    unavailable,
+)
+from streamkeep_broker.kafka.forwarding import Failure
+from streamkeep_broker.kafka.relay.arrivals import Delivery, Room
+from streamkeep_broker.kafka.relay.link import IDLE_S, RelayLink
+from streamkeep_broker.kafka.relay.merge import acquired_records, merge_batches
+from streamkeep_broker.kafka.relay.relay import Demand
+from streamkeep_broker.kafka.relay.sessions import ShareSession
+from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_broker.kafka.wire.share_records import (
+    LeaderIdAndEpoch,
+    ShareFetchedPartition,
+    ShareFetchedTopic,
+    ShareFetchRequest,
+)
+from streamkeep_broker.services.conversions import Conversions
+from streamkeep_common.authorization.quotas import FETCH_BYTES
+from streamkeep_common.authorization.terms import GROUP, READ
+from streamkeep_common.errors import StreamkeepError
+
+MAX_RECORDS: Final = 10_000
+"""The most records in a response. A request could not list an acknowledge type for each of more."""
+ROUND_TRIP_S: Final = 0.1
+"""How long a host, or a consumer that is about to ask again, is given to do so."""
+MAX_WAIT_S: Final = IDLE_S / 2
+
+_logger = logging.getLogger(__name__)
+
+
+class ShareFetch:
+    """Serves one ShareFetch request: call `ask`, `acquire` and, whatever happens, `finish`."""
+
+    def __init__(
+        self,
+        broker: BrokerServices,
+        call: Call,
+        request: ShareFetchRequest,
+        session: ShareSession,
+        conversions: Conversions,
+    ) -> None:
+        self._broker = broker
+        self._call = call
+        self._session = session
+        self._number = session.request_count
+        self._conversions = conversions
+        self._links: dict[bytes, RelayLink] = {}
+        self._responses: defaultdict[bytes, dict[int, ShareFetchedPartition]] = defaultdict(dict)
+        quota = broker.access.throttling.limit(FETCH_BYTES, call.info)
+        self._max_bytes = max(
+            1, min(request.max_bytes, MAX_RESPONSE_BYTES, quota.value if quota else request.max_bytes)
+        )
+        self._min_bytes = max(1, min(request.min_bytes, self._max_bytes))
+        self._room = Room(min(request.max_records, MAX_RECORDS), self._max_bytes)
+        self._soon_s = broker.clock.monotonic() + ROUND_TRIP_S
+        self._deadline_s = max(
+            self._soon_s, broker.clock.monotonic() + min(request.max_wait_ms / 1_000, MAX_WAIT_S)
+        )
+
+    @property
+    def _is_latest(self) -> bool:
+        return self._session.request_count == self._number
+
+    @property
+    def _is_wanted(self) -> bool:
+        return self._is_latest and not self._session.is_closed and self._room.records > 0
+
+    async def ask(self) -> None:
+        """Ask the queues for records. One write of a host then covers these and the acknowledgements."""
+        session = self._session
+        await session.wait_until(
+            lambda: session.config or session.config_problem or not self._is_wanted, self._deadline_s
+        )
+        for topic_id, partitions in session.partitions.items() if self._is_wanted else ():
+            topic = readable_topic(self._broker, self._call, topic_id)
+            if isinstance(topic, Failure):
+                self._fail(topic_id, partitions, topic)
+                continue
+            known = frozenset(each for each in partitions if 0 <= each < len(topic.partitions))
+            self._fail(topic_id, partitions - known, UNKNOWN_PARTITION)
+            if known and session.config is not None:
+                link = self._links[topic_id] = session.link_for(topic, self._call)
+                link.used_s = self._broker.clock.monotonic()
+                link.relay.want(Demand(known, self._room.records, self._max_bytes))
+                link.wake()
+            elif session.config_problem:
+                self._fail(topic_id, known, unavailable(session.config_problem))
+
+    async def acquire(self) -> None:
+        await self._session.wait_until(self._has_enough, self._deadline_s)
+        # Otherwise a slow consumer would only ever get the topic whose host responds first.
+        late = [each.relay for each in self._links.values() if each.relay.was_passed_over]
+        if len(self._links) > 1:
+            await self._session.wait_until(
+                lambda: all(each.arrivals.record_count for each in late), self._soon_s
+            )
+        # ACLs may have changed during the wait.
+        if not (self._is_wanted and self._call.may(READ, GROUP, self._session.key.group)):
+            return
+        for topic_id, link in list(self._links.items()):
+            topic = readable_topic(self._broker, self._call, topic_id)
+            if isinstance(topic, Failure) or link.problem:
+                failure = topic if isinstance(topic, Failure) else unavailable(link.problem)
+                self._fail(topic_id, link.relay.demand.partitions, failure)
+        deliveries = self._lock()
+        self.finish()
+        if deliveries:
+            await self._convert(deliveries)
+
+    def finish(self) -> None:
+        """Stop asking for records, unless the consumer got none and will therefore ask again at once."""
+        until_s = self._broker.clock.monotonic() + (ROUND_TRIP_S if self._room.is_empty else 0)
+        for link in self._links.values() if self._is_latest else ():
+            link.relay.want_until(until_s)
+            link.wake()
+        self._links = {}
+
+    def responses(self, acknowledged: Outcomes) -> list[ShareFetchedTopic]:
+        for topic_id, outcomes in acknowledged.items():
+            for partition, outcome in outcomes.items():
+                response = self._response(topic_id, partition)
+                response.acknowledge_error_code, response.acknowledge_error_message = (
+                    outcome.code,
+                    outcome.message,
+                )
+        return [
+            ShareFetchedTopic(topic_id=topic_id, partitions=list(each.values()))
+            for topic_id, each in self._responses.items()
+        ]
+
+    def _has_enough(self) -> bool:
+        ready = [each.relay.arrivals for each in self._links.values() if each.may_deliver]
+        count, size_bytes = (
+            sum(each.record_count for each in ready),
+            sum(each.decoded_bytes for each in ready),
+        )
+        if not self._is_wanted or count >= self._room.records or size_bytes >= self._min_bytes:
+            return True
+        return count > 0 and not self._call.connection.fetch_budget.has_room()  # Others need that memory.
+
+    def _lock(self) -> dict[tuple[bytes, int], list[Delivery]]:
+        deliveries, links, now_s = defaultdict(list), self._session.links, self._broker.clock.monotonic()
+        for topic_id, link in list(links.items()):
+            if (
+                topic_id in self._links
+                and link.may_deliver
+                and (acquired := link.relay.acquire(self._room, now_s))
+            ):
+                links[topic_id] = links.pop(topic_id)
+                for each in acquired:
+                    deliveries[topic_id, each.partition].append(each)
+        self._session.has_backlog = not self._room.records
+        return deliveries
+
+    async def _convert(self, deliveries: dict[tuple[bytes, int], list[Delivery]]) -> None:
+        decoded_bytes, sent_bytes = self._max_bytes - self._room.decoded_bytes, 0
+        self._call.connection.fetch_budget.charge(decoded_bytes)
+        for (topic_id, partition), found in deliveries.items():
+            response = self._response(topic_id, partition)
+            try:
+                response.records = await self._conversions.run(
+                    merge_batches(found), attributes=0, size_bytes=decoded_bytes
+                )
+            except (
+                StreamkeepError
+            ) as error:  # The locks expire, so a lasting fault ends at the delivery limit.
+                _logger.error("cannot convert records for share group %s: %s", self._session.key.group, error)
+                response.error_code, response.error_message = ErrorCode.CORRUPT_MESSAGE, error.message
+            else:
+                response.acquired_records = acquired_records(found)
+                sent_bytes += len(response.records)
+        self._call.charge(sent_bytes)
+
+    def _fail(self, topic_id: bytes, partitions: Iterable[int], failure: Failure) -> None:
+        for partition in sorted(partitions):
+            response = self._response(topic_id, partition)
+            response.error_code, response.error_message = failure.code, failure.message
+            self._deadline_s = self._soon_s
+        if failure is not UNKNOWN_PARTITION and (link := self._session.links.get(topic_id)) is not None:
+            link.relay.want(Demand())
+            link.wake()
+
+    def _response(self, topic_id: bytes, partition: int) -> ShareFetchedPartition:
+        known = self._responses[topic_id]
+        if partition not in known:
+            known[partition] = ShareFetchedPartition(
+                partition_index=partition, current_leader=LeaderIdAndEpoch()
+            )
+        return known[partition]
