@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from streamkeep.connect import Context, Refused, Unavailable
+from streamkeep.connect import Batch, Context, Refused, Unavailable
 from streamkeep.connect.connectors.tap.source import TapSource
 
 COMMAND = (sys.executable, "-S", str(Path(__file__).with_name("scripted_tap.py")))
@@ -210,7 +210,6 @@ async def test_nan_is_a_string_in_records_and_stays_a_number_in_the_state(tap, p
     assert tap.given["state"] == cursor
 
 
-@pytest.mark.parametrize("is_file", [False, True])
 @pytest.mark.parametrize(
     ("stream", "metadata", "chosen"),
     [
@@ -223,11 +222,20 @@ async def test_nan_is_a_string_in_records_and_stays_a_number_in_the_state(tap, p
         ({"replication_method": "FULL_TABLE"}, {"valid-replication-keys": ["at"]}, [None, None]),
     ],
 )
-async def test_a_stream_gets_a_method_unless_one_is_named(
-    tap, tmp_path, *, is_file, stream, metadata, chosen
-):
+async def test_a_stream_gets_a_method_unless_one_is_named(tap, stream, metadata, chosen):
     catalog = {"streams": [{"stream": "a", **stream, "metadata": [{"breadcrumb": [], "metadata": metadata}]}]}
+    for _ in range(2):
+        await tap.run({"discover": [catalog]}, interval_seconds=0)
+        given = tap.given["catalog"]["streams"][0]["metadata"][0]["metadata"]
+        assert [given.get("replication-method"), given.get("replication-key")] == chosen
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+async def test_a_catalog_file_and_a_tap_that_has_run_without_methods_get_none(tap, tmp_path, is_file):
+    metadata = {"valid-replication-keys": ["at"], "selected": True}
+    catalog = {"streams": [{"stream": "a", "metadata": [{"breadcrumb": [], "metadata": metadata}]}]}
     (file := tmp_path / "catalog").write_text(json.dumps(catalog))
-    await tap.run({"discover": [catalog]}, catalog=str(file) if is_file else None)
-    given = tap.given["catalog"]["streams"][0]["metadata"][0]["metadata"]
-    assert [given.get("replication-method"), given.get("replication-key")] == chosen
+    tap.batches += [] if is_file else [Batch([], {"state": None, "finished_ms": 1})]
+    for _ in range(2):
+        await tap.run({"discover": [catalog]}, catalog=str(file) if is_file else None, interval_seconds=0)
+        assert tap.given["catalog"]["streams"][0]["metadata"][0]["metadata"] == metadata

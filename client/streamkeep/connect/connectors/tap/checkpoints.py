@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import re
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from streamkeep.connect import Batch, Record, Refused
 from streamkeep.connect.connectors.tap.protocol import MALFORMED, Protocol, Row, State
@@ -26,13 +26,24 @@ class Offset(TypedDict):
 
     state: str | None
     finished_ms: int | None
+    chooses_methods: NotRequired[bool]
+    """Whether the connector has chosen the replication methods of discovered streams since its first run."""
 
 
 class Checkpoints:
     """Groups the output of one run of a tap (a Singer or Airbyte extractor program) into batches of records,
     each with the offset from which to resume."""
 
-    def __init__(self, protocol: Protocol, prefix: str, state: str | None, max_bytes: int) -> None:
+    def __init__(
+        self,
+        protocol: Protocol,
+        prefix: str,
+        state: str | None,
+        max_bytes: int,
+        *,
+        chooses_methods: bool = False,
+    ) -> None:
+        self._chooses_methods = chooses_methods
         self._protocol = protocol
         self._prefix = prefix
         self._state = state
@@ -62,9 +73,10 @@ class Checkpoints:
 
         `finished_ms` is the time at which the tap finished, if it has.
         """
-        batch = Batch(
-            self._records, Offset(state=self._state, finished_ms=finished_ms), rejected=self._rejected
-        )
+        offset = Offset(state=self._state, finished_ms=finished_ms)
+        if self._chooses_methods:
+            offset["chooses_methods"] = True
+        batch = Batch(self._records, offset, rejected=self._rejected)
         self._records, self._rejected, self._bytes = [], [], 0
         return batch
 

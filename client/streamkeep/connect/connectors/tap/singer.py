@@ -36,14 +36,7 @@ class Singer(Protocol):
         return catalog
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:  # noqa: ARG002
-        """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it.
-
-        The catalog's streams get a replication method if they have none.
-        """
-        for stream in catalog.get("streams", ()) if isinstance(catalog, dict) else ():
-            for entry in stream.get("metadata") or ():
-                if entry.get("breadcrumb") == []:
-                    _choose_method(stream, entry.setdefault("metadata", {}))
+        """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it."""
         # The extractor decides for itself whether to resume, and its SCHEMA messages name the key fields.
         self._keys: dict[str, tuple[str, ...]] = {}
         return state
@@ -81,6 +74,14 @@ def _mark(stream: dict[str, Any], *, selected: bool) -> None:
         entries.append({"breadcrumb": [], "metadata": {}})
     for entry in entries:
         entry["metadata"]["selected"] = selected and entry["metadata"].get("inclusion") != "unsupported"
+
+
+def choose_methods(catalog: Any) -> None:
+    """Give a replication method to each stream of a discovered catalog that has none."""
+    for stream in catalog["streams"]:
+        for entry in stream["metadata"]:
+            if entry.get("breadcrumb") == []:
+                _choose_method(stream, entry["metadata"])
 
 
 def _choose_method(stream: dict[str, Any], metadata: dict[str, Any]) -> None:

@@ -15,7 +15,7 @@ from streamkeep.connect.connectors.tap.airbyte import Airbyte
 from streamkeep.connect.connectors.tap.checkpoints import Checkpoints, Offset
 from streamkeep.connect.connectors.tap.process import MAX_LINE_BYTES, Program
 from streamkeep.connect.connectors.tap.protocol import MALFORMED, decode_verbatim
-from streamkeep.connect.connectors.tap.singer import Singer
+from streamkeep.connect.connectors.tap.singer import Singer, choose_methods
 from streamkeep.datatypes.values import encode
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.clock import RealClock
@@ -93,9 +93,17 @@ class TapSource(Source[Offset]):
         ):
             return
         self._program().remove_leftovers()
-        files, state = await self._prepare(state, resumes=finished_ms is None)
+        # A tap that has run with its own choice of methods keeps it, because its state depends on them.
+        chooses_methods = bool(offset.get("chooses_methods")) if offset else self.protocol == "singer"
+        files, state = await self._prepare(
+            state, resumes=finished_ms is None, chooses_methods=chooses_methods
+        )
         checkpoints = Checkpoints(
-            self._protocol, self.topic_prefix or self.context.name, state, self.buffer_bytes
+            self._protocol,
+            self.topic_prefix or self.context.name,
+            state,
+            self.buffer_bytes,
+            chooses_methods=chooses_methods,
         )
         async with aclosing(self._program().lines(self._protocol.read_arguments, files)) as lines:
             async for line in lines:
@@ -115,11 +123,15 @@ class TapSource(Source[Offset]):
             command, self.environment, self.idle_timeout_seconds, self.context.id, self._protocol.failure
         )
 
-    async def _prepare(self, state: str | None, *, resumes: bool) -> tuple[dict[str, bytes], str | None]:
+    async def _prepare(
+        self, state: str | None, *, resumes: bool, chooses_methods: bool = False
+    ) -> tuple[dict[str, bytes], str | None]:
         """Return the tap's input files (config, catalog and state) by name, and the state that the run starts
         with."""
         try:
             catalog = await self._catalog()
+            if chooses_methods and self.discover and not self.catalog:
+                choose_methods(catalog)
             state = self._protocol.begin(catalog, state, resumes=resumes)
         except MALFORMED as error:
             origin = self.catalog or "the output of discovery"
