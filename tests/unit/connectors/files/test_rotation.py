@@ -247,3 +247,15 @@ async def test_a_rotation_at_any_moment_of_a_scan_repeats_and_loses_nothing(
             break
         assert sorted(rows + meanwhile + await inbox.read()) == list(range(10)), moment
     assert moment >= 5
+
+
+@pytest.mark.parametrize("name", ["a.csv.bad", "a.csv.20240325.bad", "rejected-a.csv", "a-1-held.csv"])
+@pytest.mark.parametrize("successor", [[], [7]])
+async def test_the_unread_rows_of_a_delivery_that_is_set_aside_stay_unread(inbox, name, successor):
+    log(inbox, "n\n1\n", "a.csv")
+    await inbox.read(pattern="a.csv")
+    inbox.rename("a.csv", name)
+    log(inbox, "2\n", name)
+    for each in successor:
+        log(inbox, f"n\n{each}\n", "a.csv")
+    assert [row["n"] for row in await inbox.read(pattern="a.csv")] == successor

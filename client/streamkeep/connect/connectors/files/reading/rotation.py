@@ -104,7 +104,15 @@ class Search:
 
     def _may_follow(self, file: File, entry: Progress) -> bool:
         """Return False for a file that the user has set aside, or with which only a header is shared."""
-        if file in self._listed or entry.origin or _series(file.name, entry.name):
+        if file in self._listed:
+            return True
+        name = entry.origin or entry.name
+        is_log = entry.has_grown or (
+            self._selection.format_of(name) == "jsonl" and self._selection.exists(name)
+        )
+        if not is_log and file.name != entry.name and _words(file.name) - _words(entry.name):
+            return False
+        if entry.origin or _series(file.name, entry.name):
             return True
         has_changed = file.signature.size != entry.signature.size
         has_rows = entry.lines > (1 if entry.table else 0)
@@ -202,6 +210,11 @@ def _all_series(name: str) -> dict[str, str]:
     folder, _, base = name.removesuffix(".gz").rpartition("/")
     cuts = (each.start() for each in re.finditer(r"(?<=.)[._-](?=.*\d)", base))
     return {base[:cut]: f"{folder}/{base[:cut]}/" + re.sub(r"\d+", "#", base[cut:]) for cut in cuts}
+
+
+def _words(name: str) -> set[str]:
+    """Return the words of a name, such as `bad` or `done`. A rotation's number or time adds none."""
+    return set(re.findall(r"[^\W\d_]{2,}", name.removesuffix(".gz")))
 
 
 def _stem(name: str) -> str:
