@@ -172,3 +172,14 @@ def test_a_column_whose_type_is_guessed_for_a_union_is_reported(cluster, registr
     config = {"url": SqliteFile(tmp_path / "copy.db").url, "auto_create": True, "key": ["id"]}
     asyncio.run(testing.run_once(cluster.bootstrap, asyncio.run(sink("sql", [(None, value)], **config))))
     assert "'size' can hold values of several types" in caplog.text
+
+
+async def test_the_sql_sink_never_drops_renames_or_retypes_a_column(copy):
+    columns = "select name, type from pragma_table_info('people')"
+    await copy.run({"id": 1, "dropped": "a", "renamed": "b", "retyped": "c", "n": 1})
+    before = copy.database.sql(columns)
+    rows = await copy.run({"id": 2, "new_name": "b", "retyped": 7, "n": 2})
+    assert rows == [(1, "a", "b", "c", 1, None), (2, None, None, "7", 2, "b")]
+    with pytest.raises(Refused, match="column 'n'"):
+        await copy.run({"id": 3, "n": "many"})
+    assert copy.database.sql(columns) == [*before, ("new_name", "TEXT")]

@@ -25,6 +25,7 @@ class FieldRules:
         edits = (each for each in transforms if isinstance(each, Rename | Drop | Mask | Cast))
         self.named = {name for each in edits for name in each.fields}
         self.hidden = set(filter(self.hides, self.named))
+        self.harmless = self.hidden.union(*(it.unrelated for it in transforms if isinstance(it, Mask | Drop)))
 
     def hides(self, name: str) -> bool:
         """Return whether the input field is masked or dropped, assuming that custom transforms keep it."""
@@ -65,9 +66,6 @@ class FieldRules:
         `before` and `after` have the type of each column, in the table's order.
         """
         old, new = list(before), list(after)
-        harmless = self.hidden.union(
-            *(it.unrelated for it in self._transforms if isinstance(it, Mask | Drop))
-        )
         changes = SequenceMatcher(None, old, new, autojunk=False).get_opcodes()
         for _, start, end, new_start, new_end in changes:
             for index, name in enumerate(old[start:end]):
@@ -76,5 +74,5 @@ class FieldRules:
                 # Dropped columns move a renamed one to the left, and added ones come after all others.
                 places = [each for each in new[new_start:new_end][: index + 1] if each not in before]
                 alike = [each for each in places if after[each] == before[name]]
-                if places and (successor := (alike or places)[-1]) not in harmless:
+                if places and (successor := (alike or places)[-1]) not in self.harmless:
                     yield Escape(name, successor)

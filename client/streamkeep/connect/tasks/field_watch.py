@@ -12,6 +12,7 @@ from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import Columns, DecodedRecord, Record
 from streamkeep.connect.settings.fields import Escape, FieldRules
+from streamkeep.connect.settings.layouts import Layout, likely_renames, possible_renames, remembered
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
 from streamkeep.datatypes.values import decode_object
@@ -72,19 +73,29 @@ class FieldWatch:
         for each in layouts:
             key, types = (each.topic, each.table), dict(each.types)
             known = stored.get(key, {"types": {}, "matched": []})
-            for escape in self._rules.escapes(known["types"], types):
-                if escape.old not in each.aliases:
-                    raise _exposed(each.topic, escape)
-            matched = self._rules.named & {*known["matched"], *types, *each.aliases}
-            if (
-                not each.table
-                and self._rules.hidden & types.keys() < self._rules.hidden & known["types"].keys()
-            ):
-                types = known["types"]  # Unlike a table's column, the absent one can return under a new name.
-            stored[key] = {"types": types, "matched": sorted(matched)}
+            earlier = known.get("layouts", [])
+            if each.table:
+                _refuse(each, self._rules.escapes(known["types"], types))
+            else:
+                await self._check_layout(each, earlier)
+            stored[key] = {
+                "types": types,
+                "matched": sorted(self._rules.named & {*known["matched"], *types, *each.aliases}),
+                "layouts": [] if each.table else remembered(earlier, types),
+            }
         if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
             await store.write(changed)
         await self._report_unmatched(stored)
+
+    async def _check_layout(self, columns: Columns, earlier: Sequence[Layout]) -> None:
+        _refuse(columns, likely_renames(self._rules, earlier, dict(columns.types)))
+        for old, new in possible_renames(self._rules, earlier, dict(columns.types)).items():
+            if old not in columns.aliases:
+                await self._context.notices.post(
+                    f"hidden:{old}",
+                    f"some records of {columns.topic} lack the masked or dropped column {old!r}. If it was "
+                    f"renamed, add its name to the transform's `fields`. New, visible columns: {new}",
+                )
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
         found = {name for each in stored.values() for name in (*each["types"], *each["matched"])}
@@ -104,12 +115,14 @@ class FieldWatch:
             _logger.warning("%s: so far, %s", self._context.name, problem)
 
 
-def _exposed(topic: str, escape: Escape) -> Refused:
-    old, new = escape
-    return Refused(
-        f"the column {old!r} of {topic} is masked or dropped, but {new!r} has taken its place. "
-        f"If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its `unrelated`"
-    )
+def _refuse(columns: Columns, escapes: Iterable[Escape]) -> None:
+    for old, new in escapes:
+        if old not in columns.aliases:
+            raise Refused(
+                f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its "
+                f"place. If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its "
+                "`unrelated`"
+            )
 
 
 def _table_of(headers: dict[str, bytes]) -> bytes:

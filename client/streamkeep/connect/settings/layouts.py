@@ -1,0 +1,69 @@
+"""Looks for renamed hidden columns in files and schemas. No I/O.
+
+A layout has the type of each column, in order. Unlike a table, a folder or a topic can have several at once.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from difflib import SequenceMatcher
+from itertools import accumulate
+
+from streamkeep.connect.settings.fields import Escape, FieldRules
+
+Layout = Mapping[str, str]
+
+_MAX_REMEMBERED_COLUMNS = 4_000
+
+
+def remembered(earlier: Sequence[Layout], layout: Layout) -> list[Layout]:
+    """Return the layouts to remember, newest first."""
+    layouts = list(earlier) if layout in earlier else [layout, *earlier]
+    return layouts[: sum(total <= _MAX_REMEMBERED_COLUMNS for total in accumulate(map(len, layouts)))]
+
+
+def likely_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> Iterator[Escape]:
+    """Yield each absent hidden column with the new ones that have its place, or a name like its own."""
+    versions = [each for each in earlier if _is_same_kind(rules, each, layout)]
+    new = [it for it in layout if it not in rules.harmless and not any(it in each for each in versions)]
+    for before in versions if new else ():
+        yield from (each for each in rules.escapes(before, layout) if each.new in new)
+        for old in _vanished(rules, before, layout):
+            places = _in_place_of(old, list(before), list(layout))
+            yield from (Escape(old, it) for it in new if it in places or _words(old) <= _words(it))
+
+
+def possible_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:
+    """Return the new columns for each absent hidden one, which nothing else links to them."""
+    new = [it for it in layout if it not in rules.harmless and not any(it in each for each in earlier)]
+    similar = (each for each in earlier if len(each) == len(layout) or _is_same_kind(rules, each, layout))
+    return {old: new for before in similar for old in _vanished(rules, before, layout)} if new else {}
+
+
+def _vanished(rules: FieldRules, before: Layout, after: Layout) -> list[str]:
+    """Return the hidden columns that are gone, unless as many hidden ones have come."""
+    gone, come = (rules.hidden & (one.keys() - other) for one, other in ((before, after), (after, before)))
+    return sorted(gone) if len(gone) > len(come) else []
+
+
+def _is_same_kind(rules: FieldRules, before: Layout, after: Layout) -> bool:
+    """Return whether most visible columns are still there, perhaps respelled or with a further word."""
+    others = [_words(each) for each in after if each not in before]
+    kept = [
+        name in after or any(map(_words(name).issubset, others))
+        for name in before
+        if name not in rules.hidden
+    ]
+    return 2 * sum(kept) + (len(before) == len(after)) > len(kept)
+
+
+def _in_place_of(name: str, before: list[str], after: list[str]) -> list[str]:
+    if before == sorted(before) and after == sorted(after):  # A rename moves the column anywhere.
+        return after
+    changes = SequenceMatcher(None, before, after, autojunk=False).get_opcodes()
+    return next(after[first:last] for _, start, end, first, last in changes if name in before[start:end])
+
+
+def _words(name: str) -> set[str]:
+    return set(re.split(r"[\W_]+", re.sub(r"(?<=[a-z])(?=[A-Z\d])", "_", name).lower()))
