@@ -253,7 +253,9 @@ class HostedQueue:
         """
         now_ms = self._environment.clock.now_ms()
         answers = {
-            link: self._answer(each) for each, link in self.links.items() if self._settle(each, link, now_ms)
+            each: (link, self._answer(each), 0)
+            for each, link in self.links.items()
+            if self._settle(each, link, now_ms)
         }
         self._forget_departed()
         ready = {
@@ -265,11 +267,9 @@ class HostedQueue:
         for each, link in self.links.items():
             offers[each] = link.offer(is_ready=each in ready and each not in delays_s)
         turn = self.dispatcher.lease(offers, self.reader, now_ms)
-        leases = list(self._leases(turn))
-        for link, response, _ in leases:  # One message costs less than two.
-            if link in answers:
-                response.MergeFrom(answers.pop(link))
-        responses = [(link, answer, 0) for link, answer in answers.items()] + leases
+        for grant in turn.grants:  # Leases carry the answer, because one message costs less than two.
+            answers.pop(grant.member_id, None)
+        responses = [*answers.values(), *self._leases(turn)]
         self._cache.trim()
         waits_s = list(delays_s.values())
         if turn.is_exhausted:
@@ -322,7 +322,7 @@ class HostedQueue:
             decoded_bytes = frame.weigh(offsets)
             link.quota.charge_bytes(len(data))
             link.leased_bytes += decoded_bytes
-            response, size_bytes = pending.pop(member_id) if member_id in pending else (MemberResponse(), 0)
+            response, size_bytes = pending.pop(member_id, None) or (self._answer(member_id), 0)
             response.queue.leases.add(
                 ranges=pack_ranges((partition, start, end) for start, end in consecutive(offsets)),
                 failures=failures,
