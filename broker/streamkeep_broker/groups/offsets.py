@@ -156,11 +156,16 @@ def check_committer(group: Group, member_id: str) -> Member | None:
         if member is None:
             raise UnknownMemberError(f"group {group.name} has no member {member_id}")
         return member
-    if group.member_count:
+    if _is_in_use(group):
         raise GroupNotEmptyError(
             f"group {group.name} has {group.member_count} members, so only they can commit offsets"
         )
     return None
+
+
+def _is_in_use(group: Group) -> bool:
+    """The workers of a share group's queue do not count. `ShareGroups.vacate` decides about those."""
+    return bool(group.member_count) and not group.share_group
 
 
 def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: Topics) -> list[Change]:
@@ -192,7 +197,7 @@ def delete_group(group: Group) -> list[Change]:
     Raises GroupNotEmptyError if it has members, and UnstableOffsetsError if it has offsets pending in a
     transaction.
     """
-    if group.member_count:
+    if _is_in_use(group):
         raise GroupNotEmptyError(f"group {group.name} still has {group.member_count} members")
     check_stable(group.unstable)
     changes = [] if group.queue is None else [queue_change(group.name, None)]

@@ -5,10 +5,11 @@ Each function makes one attempt, and raises StreamkeepError rather than return a
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 
-from streamkeep_broker.groups.shares.configs import ShareConfig, reset_duration_ms
+from streamkeep_broker.groups.shares.configs import reset_duration_ms
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_common import methods
 from streamkeep_common.errors import (
@@ -48,6 +49,8 @@ from streamkeep_proto.v1.queues_pb2 import (
 
 _NOT_SHARED = (UnknownGroupError, AuthorizationFailedError)
 """The errors for a name that is neither a share group nor its queue. Brokers may describe nothing else."""
+
+_logger = logging.getLogger(__name__)
 
 
 def host_of(image: ClusterImage, name: str) -> int:
@@ -136,7 +139,7 @@ async def ensure_queue(
     peers: Peers,
     group: str,
     topic: TopicImage,
-    config: ShareConfig,
+    strategy: str,
     *,
     now_ms: int,
     starts: Mapping[int, int] | None = None,
@@ -145,7 +148,7 @@ async def ensure_queue(
     if await find_queue(peers, group, topic.name) is not None:
         return
     name = share_queue_name(group, topic.name)
-    offsets = {**await _start_offsets(peers, topic, config.offset_reset, now_ms), **(starts or {})}
+    offsets = {**await _start_offsets(peers, topic, strategy, now_ms), **(starts or {})}
     create = CreateQueue(
         queue=JoinQueue(definition=share_queue_definition(group, topic.name), topic_id=topic.topic_id),
         start_offsets=[offsets[number] for number in range(len(topic.partitions))],
@@ -160,6 +163,7 @@ async def ensure_queue(
             f"share group {group} cannot read topic {topic.name}, "
             f"because another group or queue is named {name}"
         ) from None
+    _logger.info("share group %s starts topic %s at the offsets %s", group, topic.name, create.start_offsets)
 
 
 async def reset_queue(peers: Peers, name: str, offsets: TopicOffsets) -> None:

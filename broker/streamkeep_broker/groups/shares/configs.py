@@ -10,7 +10,7 @@ from typing import Final
 from streamkeep_common.errors import InvalidSettingError, UnknownSettingError
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
 from streamkeep_common.settings.table import Setting
-from streamkeep_common.settings.types import Choice
+from streamkeep_common.settings.types import Choice, SettingType
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest
 
 OFFSET_RESET: Final = "share.auto.offset.reset"
@@ -55,23 +55,16 @@ class _OffsetReset:
         return value
 
 
-GROUP_CONFIGS: Final = {
-    name: Setting("group", name, kind, default, doc)
-    for name, kind, default, doc in (
-        (OFFSET_RESET, _OffsetReset(), "latest", "Where the group starts in a topic that is new to it."),
-        (RENEWAL, Choice(("true", "false")), "true", "Whether consumers may renew their locks."),
-        (ISOLATION, Choice(("read_committed",)), "read_committed", "Only committed records are delivered."),
-        *(
-            (
-                name,
-                BROKER_SETTINGS[ours].type,
-                BROKER_SETTINGS[ours].default,
-                f"Overrides the brokers' {ours}.",
-            )
-            for name, ours in BROKER_DEFAULTS.items()
-        ),
-    )
-}
+_ROWS: Final[list[tuple[str, SettingType, str | None, str]]] = [
+    (OFFSET_RESET, _OffsetReset(), "latest", "Where the group starts in a topic that is new to it."),
+    (RENEWAL, Choice(("true", "false")), "true", "Whether consumers may renew their locks."),
+    (ISOLATION, Choice(("read_committed",)), "read_committed", "Only committed records are delivered."),
+    *(
+        (name, BROKER_SETTINGS[ours].type, BROKER_SETTINGS[ours].default, f"Overrides the brokers' {ours}.")
+        for name, ours in BROKER_DEFAULTS.items()
+    ),
+]
+GROUP_CONFIGS: Final = {row[0]: Setting("group", *row) for row in _ROWS}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

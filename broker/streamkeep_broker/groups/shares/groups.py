@@ -170,7 +170,7 @@ class ShareGroups:
             if check.refusal is not None:
                 self._consumers.remove(group, member, CLOSED_BY_PROGRAM)
                 raise check.refusal
-            if check.is_ready or (topic.topic_id, 0) in member.target:
+            if check.is_ready or _has(member, topic):
                 assigned.append(topic)
         self._store.write(membership.assign(group, member, assigned))
         interval_ms = config.heartbeat_interval_ms
@@ -195,15 +195,20 @@ class ShareGroups:
         checks = self._checks.setdefault(name, {})
         if topic.topic_id not in checks:
             check = checks[topic.topic_id] = _QueueCheck()
-            self._tasks.spawn(partial(self._run_check, check, name, topic, config))
+            # If a queue that was in use is missing, starting it at the end would skip unfinished records.
+            members = self._store.existing(name).members.values()
+            strategy = "earliest" if any(_has(each, topic) for each in members) else config.offset_reset
+            self._tasks.spawn(partial(self._run_check, check, name, topic, strategy))
         return checks[topic.topic_id]
 
-    async def _run_check(self, check: _QueueCheck, name: str, topic: TopicImage, config: ShareConfig) -> None:
+    async def _run_check(self, check: _QueueCheck, name: str, topic: TopicImage, strategy: str) -> None:
         clock = self._environment.clock
         try:
             await self._store.wait_until_stored()  # A queue must not outlast a group that was never stored.
             async with self._checking:
-                await calls.ensure_queue(self._environment.peers, name, topic, config, now_ms=clock.now_ms())
+                await calls.ensure_queue(
+                    self._environment.peers, name, topic, strategy, now_ms=clock.now_ms()
+                )
             check.is_ready = True
         except (InconsistentGroupProtocolError, InvalidRequestError) as error:
             check.refusal = error
@@ -302,3 +307,7 @@ class ShareGroups:
 
     def _stamp_ms(self) -> int:
         return self._environment.retention_clock.stamp_ms()
+
+
+def _has(member: Member, topic: TopicImage) -> bool:
+    return (topic.topic_id, 0) in member.target

@@ -142,7 +142,9 @@ class ShareOffsetHandlers(Handlers):
             broker.hosts.groups.find(name).shares.config(name, broker.settings),
         )
         try:
-            await calls.ensure_queue(peers, name, topic, config, now_ms=broker.clock.now_ms(), starts=starts)
+            await calls.ensure_queue(
+                peers, name, topic, config.offset_reset, now_ms=broker.clock.now_ms(), starts=starts
+            )
             await calls.reset_queue(peers, share_queue_name(name, topic.name), offsets)
             outcome = CommitOffsetsResponse()
         finally:

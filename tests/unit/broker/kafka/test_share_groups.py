@@ -159,6 +159,16 @@ async def test_only_an_empty_group_is_reset_or_deleted(world, group):
 
 
 @simulated
+async def test_a_queue_that_is_lost_under_its_members_restarts_without_skipping(world, group):
+    epoch = (await group.join("orders")).member_epoch
+    with patch.object(calls, "count_members", return_value=0):
+        await calls.delete_queue(world.broker._services.hosts.peers, "work.share.orders")
+    await world.sleep(31)
+    await group.heartbeat(epoch)
+    assert await group.progress() == {"orders": [(0, 3)]}
+
+
+@simulated
 async def test_an_unreachable_host_gives_an_error_instead_of_a_partial_result(world, group):
     assert (await group.reset("orders", 1), await group.reset("mail", 0)) == (0, 0)
     world.brokers[calls.host_of(world.broker.watch.image, "work") % 3 + 1].cut_power()
