@@ -313,6 +313,8 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
         "order": "text?",
         "delay_ms": "number?",
         "dead_letters": "text",
+        "share_group": "text?",
+        "partitions": [{"partition": "number", "start_offset": "number", "lag": "number?"}],
         "expired": "number",
         "superseded": "number",
         "acknowledged": "number?",
@@ -545,6 +547,13 @@ SHAPES: Mapping[str, Shape] = {
         "group_epoch": "number",
         "lag": "number",
         "members": [_GROUP_MEMBER],
+        "queues": [
+            {
+                **dict.fromkeys(("queue", "topic"), "text"),
+                **dict.fromkeys(("backlog", "leased", "waiting", "acknowledged", "discarded"), "number"),
+            }
+        ],
+        "configs": [{"name": "text", "value": "text"}],
     },
     "group members": [_GROUP_MEMBER],
     "group lag": _GROUP_LAG,

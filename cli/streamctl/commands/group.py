@@ -46,10 +46,12 @@ def group() -> None:
 @list_options
 @pass_invocation
 def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
-    """List consumer groups with their states. The groups of Kafka's clients have a `classic` type."""
+    """List groups with their states. Those of Kafka's clients may have a `classic` or `share` type."""
 
     async def find(cluster: Cluster) -> list[GroupListing]:
-        return await cluster.admin.list_groups()
+        from streamctl.reports.groups import list_groups
+
+        return await list_groups(cluster)
 
     def show(found: list[GroupListing]) -> None:
         from streamctl.reports.groups import state_text, type_text
@@ -75,12 +77,14 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
 @cluster_options
 @pass_invocation
 def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> None:
-    """Show a group's assignor, its members, and its lag in each partition."""
-    from streamctl.reports.groups import describe_group, group_fields, group_table, lag_table, members_table
+    """Show a group's assignor, its members, and its lag in each partition.
+
+    For a share group, also show its queues and configs.
+    """
+    from streamctl.reports.groups import describe_group, detail_tables, group_fields, group_table
 
     def show(view: GroupView) -> None:
-        details = [each for each in (members_table(view.info.members), lag_table(view)) if each.rows]
-        emit(invocation, group_fields(view), group_table(view), *details)
+        emit(invocation, group_fields(view), group_table(view), *detail_tables(view))
 
     query_and_show(invocation, watch_s, lambda cluster: describe_group(cluster, name), show)
 
@@ -114,7 +118,8 @@ def lag(invocation: Invocation, /, *, name: str, watch_s: float | None) -> None:
     streamctl group lag delays --watch      also show rates and the time to catch up
 
     COMMITTED is the offset at which the group resumes after a restart, and END is the offset of the next
-    record to be written. In a partition without a committed offset, every record counts as lag.
+    record to be written. In a partition without a committed offset, every record counts as lag. For a share
+    group, COMMITTED is the lowest unfinished offset, and LAG counts only the unfinished records.
     """
     from streamctl.reports.group_rates import rates_between, rates_fields, total_rates, with_rates
     from streamctl.reports.groups import describe_group, lag_table

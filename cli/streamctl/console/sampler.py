@@ -11,15 +11,18 @@ from streamctl.cluster import Cluster
 from streamctl.console.snapshot import MIN_INTERVAL_S, Reading, Snapshot, Summarizer
 from streamctl.errors import error_text
 from streamctl.reports.group_health import BEHIND_MS, Commits, assigned_to, lag_of, obstacle_of
-from streamctl.reports.groups import GroupView, PartitionLag
+from streamctl.reports.groups import GroupView, PartitionLag, share_lags, without_share_queues
 from streamctl.reports.health import ClusterState, broker_loads, leader_replicas
 from streamctl.reports.problems import passing
+from streamctl.reports.queues import describe_queues
 from streamctl.reports.tier import read_tier
 from streamctl.reports.unseen import unseen_problems
 from streamkeep import AtTime, StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep_common.topics import INTERNAL_PREFIX
-from streamkeep_proto.v1.groups_pb2 import GroupInfo
+from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing
+from streamkeep_proto.v1.queues_pb2 import QueueInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
 INTERVAL_S = 5.0
@@ -114,16 +117,35 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     running = [each.group for each in listed if each.members]
     infos = (await admin.describe_groups(running)).succeeded if running else {}
     commits = (await admin.list_group_offsets([each.group for each in listed])).succeeded
+    for each in listed:  # A share group reads the topics of its queues.
+        if each.share_group in commits:
+            commits[each.share_group] |= commits.get(each.group, {})
     counts = {topic.name: len(topic.partitions) for topic in reading.state.topics}
     views = [
         _view(
             infos.get(each.group) or GroupInfo(group=each.group, state=each.state), offsets, counts, reading
         )
-        for each in listed
+        for each in without_share_queues(listed)
         if (offsets := commits.get(each.group)) is not None
     ]
     views = await _without_trailing_markers(cluster, views, reading)
+    views = await _with_share_lags(cluster, views, listed)
     return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits))
+
+
+async def _with_share_lags(
+    cluster: Cluster, views: Sequence[GroupView], listed: Sequence[GroupListing]
+) -> list[GroupView]:
+    """Count only the unfinished records as the lag of a share group."""
+    queues: dict[str, list[QueueInfo]] = {each.group: [] for each in listed if is_share_group(each)}
+    for info in await describe_queues(cluster, [each.group for each in listed if each.share_group in queues]):
+        queues[info.definition.share_group].append(info)
+    return [
+        GroupView(it.info, share_lags(it.partitions, queues[it.info.group]))
+        if it.info.group in queues
+        else it
+        for it in views
+    ]
 
 
 def _view(info: GroupInfo, commits: Commits, counts: Mapping[str, int], reading: Reading) -> GroupView:

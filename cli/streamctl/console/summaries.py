@@ -16,6 +16,7 @@ from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, ra
 from streamctl.console.rendering import number_text, plural
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
 from streamctl.reports.problems import Problem, faults, notices
+from streamctl.reports.table import Table
 from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
 
@@ -195,6 +196,12 @@ def rate_cell(topic: TopicSummary, history: History) -> Shown:
 
 def lag_cell(group: GroupSummary, history: History) -> Shown:
     return Shown(number_text(group.lag), group.lag or 0, trend=partial(sparkline, history, (LAG, group.name)))
+
+
+def queues_grid(table: Table) -> Grid:
+    """Make each queue's name, which is its first cell, a link to its page."""
+    rows = [(Shown(str(name), href=url("/queue", name=name)), *rest) for name, *rest in table.rows]
+    return Grid(table.columns, rows, (*table.optional, "LEASED", "WAITING", "BLOCKED"))
 
 
 def groups_grid(groups: Iterable[GroupSummary], history: History) -> Grid:

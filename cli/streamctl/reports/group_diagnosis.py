@@ -8,8 +8,10 @@ from dataclasses import asdict, dataclass
 from streamctl.cluster import Cluster
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
 from streamctl.reports.problems import Problem
+from streamctl.reports.queues import QueueView, findings
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
 from streamkeep.admin.transactions import OpenTransaction
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_proto.v1.groups_pb2 import (
@@ -56,8 +58,8 @@ _DEPARTURE_REASONS = {
 class Diagnosis:
     """A consumer group, and the problems that may be slowing it down or blocking it.
 
-    The `kind` of each cause is members, processing, partitions, leader, rebalance, retention, topics or
-    transaction.
+    The `kind` of each cause is members, processing, partitions, leader, rebalance, retention, topics,
+    transaction or, for a share group, queue.
     """
 
     group: GroupView
@@ -108,13 +110,22 @@ def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction]
         *_of_retention(view),
         *_of_topics(view),
         *_of_idle_members(view),
+        *_of_queues(view, now_ms),
     ]
+
+
+def _of_queues(view: GroupView, now_ms: int) -> Iterator[Problem]:
+    for info in view.queues:
+        yield from (
+            Problem("queue", info.queue, f"reports: {it}") for it in findings(QueueView(info, None, now_ms))
+        )
 
 
 def _of_members(view: GroupView, now_ms: int) -> Iterator[Problem]:
     info = view.info
+    is_kafka = info.HasField("classic") or is_share_group(info)
     for member in info.members:
-        limit_ms = member.session_timeout_ms / 2 if info.HasField("classic") else SILENT_S * 1_000
+        limit_ms = member.session_timeout_ms / 2 if is_kafka else SILENT_S * 1_000
         if member.silent_ms >= limit_ms:
             timeout = seconds_text(member.session_timeout_ms / 1_000)
             yield Problem(
@@ -249,7 +260,7 @@ def _of_topics(view: GroupView) -> Iterator[Problem]:
 def _of_idle_members(view: GroupView) -> Iterator[Problem]:
     idle = [member for member in view.info.members if not member.assigned and not member.target]
     awaits_assignment = view.info.HasField("classic") and view.info.state != GROUP_STABLE
-    if idle and view.partitions and not awaits_assignment:
+    if idle and view.partitions and not awaits_assignment and not is_share_group(view.info):
         partitions, members = len(view.partitions), len(view.info.members)
         yield Problem(
             "partitions",

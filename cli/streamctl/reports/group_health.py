@@ -10,6 +10,7 @@ from streamctl.reports.groups import partitions_of
 from streamctl.reports.problems import Notice, Problem
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.topics import INTERNAL_PREFIX
@@ -61,7 +62,10 @@ async def group_problems(cluster: Cluster) -> list[Problem]:
 
 async def _lags(cluster: Cluster) -> dict[str, Lag]:
     admin = cluster.admin
-    names = [group.group for group in await admin.list_groups() if group.members]
+    listed = await admin.list_groups()
+    running = {each.group for each in listed if each.members}
+    # A share group is judged by its queues, which have no workers while its consumers do not poll.
+    names = [it.group for it in listed if (it.share_group or it.group) in running and not is_share_group(it)]
     if not names:
         return {}
     described, committed = await asyncio.gather(admin.describe_groups(names), admin.list_group_offsets(names))
@@ -115,7 +119,11 @@ def lag_of(
 
 def obstacle_of(info: GroupInfo, commits: Commits, now_ms: int) -> str:
     """Return why a group that is behind counts as stuck, or "" if nothing suggests that it is."""
-    if info.group.startswith(_SINK_GROUPS) or info.protocol_type == QUEUE_PROTOCOL_TYPE:
+    if (
+        info.group.startswith(_SINK_GROUPS)
+        or info.protocol_type == QUEUE_PROTOCOL_TYPE
+        or is_share_group(info)
+    ):
         return ""
     if not commits:
         return NEVER_COMMITTED

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from streamctl.reports.groups import GroupView, PartitionLag
+from streamctl.reports.groups import GroupView
 from streamctl.reports.table import Cell, Table
 from streamctl.text import seconds_text
 
@@ -35,15 +35,11 @@ def rates_between(before: GroupView, after: GroupView, seconds: float) -> dict[t
     rates = {}
     for each in after.partitions:
         then = earlier.get((each.topic, each.partition))
-        if then is None or each.end is None or then.end is None or each.lag is None:
+        if then is None or each.end is None or then.end is None or each.lag is None or then.lag is None:
             continue
-        read = _position(each) - _position(then)
+        read = each.position - then.position
         rates[each.topic, each.partition] = Rates((each.end - then.end) / seconds, read / seconds, each.lag)
     return rates
-
-
-def _position(each: PartitionLag) -> int:
-    return max(each.earliest or 0, each.committed or 0)
 
 
 def total_rates(rates: dict[tuple[str, int], Rates]) -> Rates:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.groups import unknown_group
+from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
 from streamctl.selection.offset_grammar import Position
 from streamctl.selection.partition_offsets import (
@@ -68,7 +70,7 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
 
     Raises CommandError if the group has members or there is nothing to reset.
     """
-    found = (await cluster.admin.list_group_offsets([group]))[group]
+    found = await _committed(cluster, group)
     if isinstance(found, StreamkeepError) and not isinstance(found, UnknownGroupError):
         raise found
     committed = {} if isinstance(found, StreamkeepError) else found
@@ -102,8 +104,33 @@ async def apply_resets(cluster: Cluster, group: str, planned: Sequence[Reset]) -
 
 
 async def _commit(cluster: Cluster, group: str, planned: Sequence[Reset], *, validate_only: bool) -> None:
-    offsets = {each.topic_partition: CommittedOffset(each.after) for each in planned}
-    check_offsets(await cluster.admin.alter_group_offsets(group, offsets, validate_only=validate_only))
+    is_shared = await names_share_group(cluster, group)
+    for name, resets in (await _by_queue(cluster, group, planned) if is_shared else {group: planned}).items():
+        offsets = {each.topic_partition: CommittedOffset(each.after) for each in resets}
+        check_offsets(await cluster.admin.alter_group_offsets(name, offsets, validate_only=validate_only))
+
+
+async def _by_queue(cluster: Cluster, group: str, planned: Sequence[Reset]) -> Mapping[str, Sequence[Reset]]:
+    """Divide the reset of a share group among its queues."""
+    queues = {each.definition.topic: each.queue for each in await queues_of(cluster, group)}
+    divided = defaultdict(list)
+    for each in planned:
+        if (topic := each.topic_partition.topic) not in queues:
+            raise CommandError(
+                f"share group '{group}' has not read topic '{topic}' yet; choose its start with the group's "
+                "share.auto.offset.reset, or with `kafka-share-groups.sh --reset-offsets`",
+                ExitCode.NOT_FOUND,
+            )
+        divided[queues[topic]].append(each)
+    return divided
+
+
+async def _committed(cluster: Cluster, group: str) -> dict[TopicPartition, CommittedOffset] | StreamkeepError:
+    """Return a group's committed offsets, or a share group's lowest unfinished ones."""
+    if not await names_share_group(cluster, group):
+        return (await cluster.admin.list_group_offsets([group]))[group]
+    progress = progress_in(await queues_of(cluster, group))
+    return {each: CommittedOffset(found.start_offset) for each, found in progress.items()}
 
 
 def resets_table(planned: Sequence[Reset]) -> Table:
@@ -118,7 +145,7 @@ async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> d
 
     Raises CommandError if the group or a partition does not exist.
     """
-    committed = (await cluster.admin.list_group_offsets([group]))[group]
+    committed = await _committed(cluster, group)
     if isinstance(committed, UnknownGroupError):
         raise await unknown_group(cluster, group)
     if isinstance(committed, StreamkeepError):

@@ -7,12 +7,15 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode, did_you_mean
+from streamctl.reports import share_groups
 from streamctl.reports.table import Table
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamctl.text import seconds_text
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.errors import UnknownGroupError
-from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupState, MemberInfo, TopicPartitions
+from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing, GroupState, MemberInfo, TopicPartitions
+from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -47,7 +50,12 @@ class PartitionLag:
         """The number of records left to read. Without a committed offset, all records count."""
         if self.end is None or self.earliest is None:
             return None
-        return max(0, self.end - self.trailing_markers - max(self.earliest, self.committed or 0))
+        return max(0, self.end - self.trailing_markers - self.position)
+
+    @property
+    def position(self) -> int:
+        """A number that grows by one with each record that the group finishes."""
+        return max(self.earliest or 0, self.committed or 0)
 
     def fields(self) -> dict[str, object]:
         """Return the JSON fields for `group lag`."""
@@ -62,11 +70,44 @@ class PartitionLag:
 
 
 @dataclass(frozen=True, slots=True)
+class ShareLag(PartitionLag):
+    """A share group's progress in one partition. `committed` is its lowest unfinished offset."""
+
+    unfinished: int | None = None
+
+    @property
+    def lag(self) -> int | None:
+        """The number of unfinished records. Many records after `committed` may be finished."""
+        return self.unfinished
+
+    @property
+    def position(self) -> int:
+        return (self.end or 0) - (self.unfinished or 0)
+
+
+def share_lags(partitions: Iterable[PartitionLag], queues: Iterable[QueueInfo]) -> list[PartitionLag]:
+    """Return the partitions with a share group's progress, which is unknown in those that `queues` lack."""
+    progress = share_groups.progress_in(queues)
+
+    def with_progress(each: PartitionLag) -> PartitionLag:
+        lag = ShareLag(each.topic, each.partition, None, None, each.earliest, each.end, each.has_leader)
+        if (found := progress.get(TopicPartition(each.topic, each.partition))) is None:
+            return lag
+        return replace(
+            lag, committed=found.start_offset, unfinished=found.lag if found.HasField("lag") else None
+        )
+
+    return list(map(with_progress, partitions))
+
+
+@dataclass(frozen=True, slots=True)
 class GroupView:
     """A group and its lag in every partition of the topics that it reads or has committed offsets for."""
 
     info: GroupInfo
     partitions: Sequence[PartitionLag]
+    queues: Sequence[QueueInfo] = ()
+    """Only a share group has queues."""
 
     @property
     def lag(self) -> int:
@@ -88,6 +129,8 @@ async def describe_group(cluster: Cluster, name: str) -> GroupView:
         raise await unknown_group(cluster, name)
     if isinstance(info, StreamkeepError):
         raise info
+    if is_share_group(info):
+        return await _describe_share_group(cluster, info)
     committed = (await cluster.admin.list_group_offsets([name]))[name]
     if isinstance(committed, StreamkeepError):
         raise committed
@@ -103,6 +146,24 @@ async def describe_group(cluster: Cluster, name: str) -> GroupView:
     for each, end in record_ends.succeeded.items():
         lags[each] = replace(lags[each], trailing_markers=max(0, behind[each] - end.offset))
     return GroupView(info, list(lags.values()))
+
+
+async def _describe_share_group(cluster: Cluster, info: GroupInfo) -> GroupView:
+    queues = await share_groups.queues_of(cluster, info.group)
+    leaders = await _leaders(cluster, {each.definition.topic for each in queues})
+    found = await find_offsets(cluster, [each for each, leader in leaders.items() if leader])
+    lags = share_lags((_lag(each, None, None, found.get(each)) for each in sorted(leaders)), queues)
+    return GroupView(info, lags, queues)
+
+
+async def list_groups(cluster: Cluster) -> list[GroupListing]:
+    """List the groups and queues, with each share group in place of its queues."""
+    return without_share_queues(await cluster.admin.list_groups())
+
+
+def without_share_queues(listed: Sequence[GroupListing]) -> list[GroupListing]:
+    shares = {each.group for each in listed if is_share_group(each)}
+    return [each for each in listed if each.share_group not in shares]
 
 
 async def _leaders(cluster: Cluster, topics: Iterable[str]) -> dict[TopicPartition, int]:
@@ -196,7 +257,19 @@ def group_fields(view: GroupView) -> dict[str, object]:
         "group_epoch": view.info.group_epoch,
         "lag": view.lag,
         "members": [member_fields(member) for member in view.info.members],
+        "queues": [share_groups.queue_fields(each) for each in view.queues],
+        "configs": [{"name": name, "value": value} for name, value in sorted(view.info.configs.items())],
     }
+
+
+def detail_tables(view: GroupView) -> list[Table]:
+    """Return the tables that follow the summary in `group describe`."""
+    members, queues = members_table(view.info.members), share_groups.queues_table(view.queues)
+    return [each for each in (members, lag_table(view), queues, configs_table(view)) if each.rows]
+
+
+def configs_table(view: GroupView) -> Table:
+    return Table(("CONFIG", "VALUE"), sorted(view.info.configs.items()))
 
 
 def group_table(view: GroupView) -> Table:

@@ -9,13 +9,19 @@ from typing import TYPE_CHECKING, NamedTuple
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
+from streamkeep.admin.queues import dead_letter_topic
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError, UnknownTopicError
 from streamkeep_common.queues import is_letter_of
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep import Record
-    from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, UnfinishedRecord
+    from streamkeep_proto.v1.queues_pb2 import (
+        QueueInfo,
+        QueueMemberInfo,
+        QueuePartitionInfo,
+        UnfinishedRecord,
+    )
 
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 TOTALS = ("acknowledged", "discarded")
@@ -49,7 +55,11 @@ class DeadLetter(NamedTuple):
 
 
 async def list_queues(cluster: Cluster) -> list[QueueInfo]:
-    """Describe all queues, except those that are deleted meanwhile or whose topics the caller may not see."""
+    return await describe_queues(cluster, await cluster.admin.list_queues())
+
+
+async def describe_queues(cluster: Cluster, names: Sequence[str]) -> list[QueueInfo]:
+    """Describe queues, except those that are deleted meanwhile or whose topics the caller may not see."""
 
     async def describe(name: str) -> QueueInfo | None:
         try:
@@ -57,7 +67,7 @@ async def list_queues(cluster: Cluster) -> list[QueueInfo]:
         except (UnknownGroupError, AuthorizationFailedError):
             return None
 
-    found = await asyncio.gather(*map(describe, await cluster.admin.list_queues()))
+    found = await asyncio.gather(*map(describe, names))
     return [info for info in found if info is not None]
 
 
@@ -74,7 +84,7 @@ async def describe_queue(cluster: Cluster, name: str) -> QueueView:
 async def dead_letters(cluster: Cluster, name: str, limit: int) -> list[DeadLetter]:
     """Return the queue's first `limit` dead letters that have been neither redriven nor discarded."""
     info = await cluster.admin.describe_queue(name)
-    partition, letters = TopicPartition(info.definition.dead_letters, 0), []
+    partition, letters = TopicPartition(dead_letter_topic(info), 0), []
     async with Consumer(cluster.client, idle_timeout_ms=5_000) as consumer:
         try:
             end = (await consumer.end_offsets([partition]))[partition]
@@ -131,6 +141,8 @@ def queue_fields(view: QueueView) -> dict[str, object]:
         "order": "key" if definition.orders_by_key else None,
         "delay_ms": definition.delay_ms if definition.HasField("delay_ms") else None,
         "dead_letters": definition.dead_letters,
+        "share_group": definition.share_group or None,
+        "partitions": [_partition_fields(each) for each in info.partitions],
         "expired": info.expired,
         "superseded": info.superseded,
         **{name: _total(info, name) for name in TOTALS},
@@ -144,8 +156,26 @@ def queue_fields(view: QueueView) -> dict[str, object]:
 def queue_tables(view: QueueView) -> list[Table]:
     """Return the tables of `queue describe`: summary, definition, and any workers, jobs and problems."""
     info, found = view.info, Table(("FINDING",), [(each,) for each in findings(view)])
-    tables = (summary_table([info]), definition_table(info), workers_table(info), jobs_table(view), found)
+    tables = (
+        summary_table([info]),
+        definition_table(info),
+        partitions_table(info),
+        workers_table(info),
+        jobs_table(view),
+        found,
+    )
     return [table for table in tables if table.rows]
+
+
+def partitions_table(info: QueueInfo) -> Table:
+    """Return each partition's lowest unfinished offset and lag, if this is a share group's queue."""
+    shown = info.partitions if info.definition.share_group else ()
+    return Table(("PARTITION", "START", "LAG"), [tuple(_partition_fields(each).values()) for each in shown])
+
+
+def _partition_fields(each: QueuePartitionInfo) -> dict[str, Cell]:
+    lag = each.lag if each.HasField("lag") else None
+    return {"partition": each.partition, "start_offset": each.start_offset, "lag": lag}
 
 
 def definition_table(info: QueueInfo) -> Table:
@@ -153,8 +183,10 @@ def definition_table(info: QueueInfo) -> Table:
     delay = duration_text(definition.delay_ms) if definition.HasField("delay_ms") else None
     row = ("key" if definition.orders_by_key else None, delay, definition.dead_letters)
     totals = (info.expired, info.superseded, *(_total(info, name) for name in TOTALS))
-    columns = ("ORDER", "DELAY", "DEAD LETTERS", "EXPIRED", "SUPERSEDED", *map(str.upper, TOTALS))
-    return Table(columns, [(*row, *totals)])
+    columns = ("EXPIRED", "SUPERSEDED", *map(str.upper, TOTALS))
+    if definition.share_group:
+        return Table(("SHARE GROUP", *columns), [(definition.share_group, *totals)])
+    return Table(("ORDER", "DELAY", "DEAD LETTERS", *columns), [(*row, *totals)])
 
 
 def _total(info: QueueInfo, name: str) -> int | None:

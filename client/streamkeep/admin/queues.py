@@ -12,6 +12,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.errors import (
     AuthorizationFailedError,
+    InvalidRequestError,
     OffsetOutOfRangeError,
     StreamkeepError,
     UnknownGroupError,
@@ -91,12 +92,22 @@ async def alter_queue(client: Client, request: AlterQueueRequest) -> int:
     return (await host.call(methods.ALTER_QUEUE, request, timeout_s=client.request_timeout_s)).dead_letters
 
 
+def dead_letter_topic(info: QueueInfo) -> str:
+    """Return a queue's dead-letter topic. Raises InvalidRequestError if it is a share group's queue."""
+    if group := info.definition.share_group:
+        raise InvalidRequestError(
+            f"queue {info.queue} belongs to share group {group}, and so has no dead letters",
+            advice="The brokers' logs have the offsets of the records that the group has dropped.",
+        )
+    return info.definition.dead_letters
+
+
 async def dead_letter_end(client: Client, queue: str, until: int | None) -> DeadLetterEnd | None:
     """Return the offset in the dead-letter topic before which dead letters are to be redelivered or
     discarded: `until` if it is given, or else the end of the queue's dead letters. Returns None if the queue
     has never had a dead letter.
     """
-    topic = (await describe_queue(client, queue)).definition.dead_letters
+    topic = dead_letter_topic(await describe_queue(client, queue))
     try:
         (end,) = await _offsets(client, [TopicPartition(topic, 0)], "latest")
     except UnknownTopicError:

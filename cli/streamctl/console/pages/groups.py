@@ -13,13 +13,22 @@ from streamctl.console.history import LAG
 from streamctl.console.listing import PAGE_ROWS, group_url, listing
 from streamctl.console.rendering import plural
 from streamctl.console.routing import Done, Section, Values
-from streamctl.console.summaries import groups_grid, progress_sentence
+from streamctl.console.summaries import groups_grid, progress_sentence, queues_grid
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import Reset, Target, apply_resets, plan_resets, resets_table
-from streamctl.reports.groups import GroupView, describe_group, lag_table, members_table, state_text
+from streamctl.reports.groups import (
+    GroupView,
+    configs_table,
+    describe_group,
+    lag_table,
+    members_table,
+    state_text,
+)
+from streamctl.reports.share_groups import queues_table
 from streamctl.selection.offset_grammar import parse_offsets, refuse_far_future
+from streamkeep.admin.share_groups import is_share_group
 
 _ICON = "M9 11a3 3 0 1 0 0-7 3 3 0 0 0 0 7M2 20c0-8 14-8 14 0M16 4c4 1 4 6 0 7M19 15c2 1 3 3 3 5"
 _SHIFT = re.compile(r"[-+]?[0-9]{1,18}")
@@ -58,6 +67,9 @@ async def group(visit: Visit) -> Values:
         ),
         "partitions": visit.listing(lag_table(view), "partitions"),
         "members": visit.listing(members_table(view.info.members), "members"),
+        "is_shared": is_share_group(view.info),
+        "queues": visit.listing(queues_grid(queues_table(view.queues)), "queues"),
+        "configs": visit.listing(configs_table(view), "configs"),
     }
 
 

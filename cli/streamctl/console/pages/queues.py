@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from streamctl.console.listing import Grid, Shown, topic_url, url
 from streamctl.console.routing import Done, Section, Values
+from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
 from streamctl.reports import queues as reports
 from streamctl.reports.table import Table
@@ -18,14 +19,9 @@ section = Section("Queues", "/queues", "M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3")
 @section.page("/queues", "queues.html")
 async def queues(visit: Visit) -> Values:
     found = await reports.list_queues(visit.cluster)
-    table = reports.summary_table(found)
-    rows = [
-        (Shown(info.queue, href=url("/queue", name=info.queue)), *row[1:])
-        for info, row in zip(found, table.rows, strict=True)
-    ]
     return {
         "dead": sum(each.dead for each in found),
-        "queues": visit.listing(Grid(table.columns, rows, (*table.optional, "LEASED", "WAITING", "BLOCKED"))),
+        "queues": visit.listing(queues_grid(reports.summary_table(found))),
     }
 
 
@@ -44,6 +40,7 @@ async def queue(visit: Visit) -> Values:
         "findings": list(reports.findings(view)),
         "summary": visit.listing(reports.summary_table([view.info]), "summary"),
         "definition": visit.listing(reports.definition_table(view.info), "definition"),
+        "partitions": visit.listing(reports.partitions_table(view.info), "partitions"),
         "workers": visit.listing(reports.workers_table(view.info), "workers"),
         "jobs": visit.listing(reports.jobs_table(view), "jobs"),
         "letters": visit.listing(

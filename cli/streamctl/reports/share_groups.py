@@ -1,0 +1,46 @@
+"""Finds the progress of Kafka's share groups, which is kept in one work queue for each topic."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from streamctl.reports.queues import describe_queues
+from streamctl.reports.table import Cell, Table
+from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
+from streamkeep_common.errors import UnknownGroupError
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueuePartitionInfo
+
+
+async def queues_of(cluster: Cluster, group: str) -> list[QueueInfo]:
+    listed = await cluster.admin.list_groups()
+    return await describe_queues(cluster, [each.group for each in listed if each.share_group == group])
+
+
+async def names_share_group(cluster: Cluster, name: str) -> bool:
+    found = (await cluster.admin.describe_groups([name]))[name]
+    if isinstance(found, UnknownGroupError):
+        return False
+    if isinstance(found, StreamkeepError):
+        raise found
+    return is_share_group(found)
+
+
+def progress_in(queues: Iterable[QueueInfo]) -> dict[TopicPartition, QueuePartitionInfo]:
+    return {
+        TopicPartition(it.definition.topic, each.partition): each for it in queues for each in it.partitions
+    }
+
+
+def queue_fields(info: QueueInfo) -> dict[str, Cell]:
+    counts = ("backlog", "leased", "waiting", "acknowledged", "discarded")
+    return {"queue": info.queue, "topic": info.definition.topic, **{it: getattr(info, it) for it in counts}}
+
+
+def queues_table(queues: Iterable[QueueInfo]) -> Table:
+    columns = ("QUEUE", "TOPIC", "BACKLOG", "LEASED", "WAITING", "ACKNOWLEDGED", "DISCARDED")
+    return Table(columns, [tuple(queue_fields(each).values()) for each in queues], optional=["TOPIC"])
