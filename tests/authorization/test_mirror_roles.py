@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import aclosing
 from dataclasses import replace
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -26,6 +27,7 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_WRITABLE
 from tests.authorization import world as worlds
 from tests.authorization.world import SETTINGS, World, simulated
 from tests.sim.groups.story import few_offsets_partitions
+from tests.simulated.backups import test_share_groups as shares
 from tests.simulated.mirror_topics.mirror import eventually, frame
 
 CONFIG = LinkConfig(
@@ -98,6 +100,37 @@ async def test_the_roles_allow_copying_a_failover_a_failback_and_a_switchover(ea
         states = [(await each.admin.describe_topic("shop.orders")).mirror.state for each in (east, west)]
         assert states == [TOPIC_WRITABLE, TOPIC_MIRROR]
     assert west.failures == []
+
+
+@simulated()
+async def test_the_roles_on_a_share_group_copy_its_progress_and_alter_configs_adds_its_configs(east):
+    identify = worlds._identify
+    west = West(east.simulation, prefix="west-", broker_settings=SETTINGS, coordinator_settings=SETTINGS)
+    with (
+        patch("tests.sim.network.connection.CallInfo", lambda peer: identify(peer.replace(":west-", ":"))),
+        few_offsets_partitions(),
+    ):
+        await west.start()
+        await east.admin.create_topic("shop.orders", partitions=1)
+        await east.fill("shop.orders", 10)
+        source, copy = (SimpleNamespace(client=it.client_of("admin"), admin=it.admin) for it in (east, west))
+        for group in ("g", "hidden"):
+            await shares.configure(source, group, shares.LIMIT, creates_share_group=True)
+            await shares.set_progress(source, group, "shop.orders")
+        for world, role in ((east, "mirror-source"), (west, "mirror-destination")):
+            names = {"topic": ["shop.orders"], "group": ["g"]}
+            await world.admin.add_acls(role_acls(role, "User:link", names, prefix=False, host="*"))
+
+        async def look():
+            await west.sleep(10)
+            assert (await west.admin.describe_queue("g.share.shop.orders")).partitions[0].lag == 3
+            status = await west.admin.describe_mirror("link")
+            assert "alter-configs" in str(status) and "groups-hidden" in [it.code for it in status.details]
+            await west.allow("link", "alter-configs group *")
+            await west.sleep(10)
+            assert [await shares.configs(copy, each) for each in ("g", "hidden")] == [shares.LIMIT, {}]
+
+        await copy_while(CONFIG, east, west, look)
 
 
 @simulated()

@@ -119,6 +119,8 @@ def from_record(key: bytes, value: bytes | None) -> Change:
 def _drop_ignored_fields(definition: QueueDefinition) -> None:
     """Remove what brokers up to 0.3.0 stored as a client had sent it, without acting on it."""
     definition.DiscardUnknownFields()
+    if definition.dead_letters:  # They required that topic, and a share group's queue never has one.
+        definition.ClearField("share_group")
 
 
 def as_columns(partitions: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, list[int]]]:

@@ -50,6 +50,7 @@ from streamkeep_proto.v1.broker_pb2 import (
     OffsetPosition,
 )
 from streamkeep_proto.v1.restore_points_pb2 import (
+    GroupConfigs,
     GroupPoint,
     HoldCommitsRequest,
     HoldCommitsResponse,
@@ -71,6 +72,7 @@ MAX_GROUP_PATTERNS = 1_000
 PARTITIONS_PER_CALL = 1_000
 MAX_QUEUE_STATES_BYTES = 2 * MIB
 """How much the whole states of one broker's work queues may add to a restore point."""
+_NEEDS_NEWER_LINK = "it is a share group, which this release of the link cannot copy; upgrade the link"
 
 T = TypeVar("T")
 
@@ -159,20 +161,30 @@ class RestorePointsService:
     async def read_group_positions(
         self, request: TakeRestorePointRequest, _call: CallInfo
     ) -> ReadGroupPositionsResponse:
-        """Return the committed offsets of the groups that this broker coordinates.
+        """Return the committed offsets and configs of the groups that this broker coordinates.
 
         Only the groups and topics that `request` selects are included.
         """
         matcher, topic_ids = _group_matcher(request.groups), set(request.topic_ids)
         excluded, shards = _group_matcher(request.exclude_groups), self._groups.all_shards()
+
+        def is_selected(name: str) -> bool:
+            return bool(matcher.match(name)) and not excluded.match(name)
+
         points = (
             self._group_point(shard, group, topic_ids)
             for shard in shards.values()
             for group in shard.store.groups
-            if matcher.match(group.name) and not excluded.match(group.name)
+            if is_selected(group.share_group or group.name)
+        )
+        configs = (
+            GroupConfigs(group=name, values=values)
+            for shard in shards.values()
+            for name, values in shard.store.groups.configs.items()
+            if is_selected(name)
         )
         response = ReadGroupPositionsResponse(
-            groups=[each for each in points if each.topics], partitions=shards
+            groups=[each for each in points if each.topics], partitions=shards, configs=configs
         )
         if request.queue_state_bytes:
             self._add_queue_states(response, request.queue_state_bytes)
@@ -229,13 +241,13 @@ class _Attempt:
         try:
             covered = await _all(self._hold(each, hold_ms, holds) for each in self._hosts(TRANSACTIONS_TOPIC))
             self._check_covered(TRANSACTIONS_TOPIC, covered)
-            groups = await self._read_groups()
+            point = await self._read_groups()
             ends = await self._list(LATEST, READ_UNCOMMITTED)
         except StreamkeepError:
             with suppress(StreamkeepError):  # Report the first error; the pauses expire anyway.
                 await self._release(holds)
             raise
-        point = RestorePoint(time_ms=self._clock.now_ms(), groups=groups, cluster_id=self._image.cluster_id)
+        point.time_ms, point.cluster_id = self._clock.now_ms(), self._image.cluster_id
         await self._release(holds)
         for topic in self._topics:
             added = point.topics.add(topic_id=topic.topic_id, topic=topic.name)
@@ -269,9 +281,10 @@ class _Attempt:
         for response in await _all(calls):
             raise_if_error(response.error)
 
-    async def _read_groups(self) -> list[GroupPoint]:
+    async def _read_groups(self) -> RestorePoint:
+        """Return a point that has only the groups."""
         if not self._request.groups:
-            return []
+            return RestorePoint()
         hosts = self._hosts(OFFSETS_TOPIC)
         responses = await _all(
             self._peers.call(each, methods.READ_GROUP_POSITIONS, self._request) for each in hosts
@@ -279,7 +292,17 @@ class _Attempt:
         for response in responses:
             raise_if_error(response.error)
         self._check_covered(OFFSETS_TOPIC, [each.partitions for each in responses])
-        return sorted((group for each in responses for group in each.groups), key=lambda each: each.group)
+        groups = sorted((group for each in responses for group in each.groups), key=lambda each: each.group)
+        shares = sorted({each.queue.share_group for each in groups} - {""})
+        configs = {name: GroupConfigs(group=name) for name in shares}
+        configs |= {found.group: found for each in responses for found in each.configs}
+        return RestorePoint(
+            groups=groups,
+            configs=[configs[name] for name in sorted(configs)],
+            unread_groups={}
+            if self._request.knows_share_groups
+            else dict.fromkeys(shares, _NEEDS_NEWER_LINK),
+        )
 
     async def _list(
         self, position: OffsetPosition.ValueType, isolation: IsolationLevel.ValueType

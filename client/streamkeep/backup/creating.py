@@ -175,6 +175,7 @@ class _Creation:
             groups=["*"],
             exclude_groups=[f"{STATE_PREFIX}*", f"{DRILL_PREFIX}*"],
             queue_state_bytes=WHOLE_QUEUE_BYTES,
+            knows_share_groups=True,
         )
         point = await tiers.take_point(client, request)
         # A transaction in the point may also have written to a topic that was created in the meantime.

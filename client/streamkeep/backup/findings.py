@@ -97,6 +97,11 @@ QUEUE_INEXACT: Final = Kind(
     _WARNING,
     "the queues {groups} do not get their whole state, so finished jobs may run again",
 )
+CONFIGS_KEPT: Final = Kind(
+    "group-configs-kept",
+    _WARNING,
+    "the share groups {groups} keep the configs that they have in this cluster, which are not the backup's",
+)
 APPLICATION_WHOLE: Final = Kind(
     "application-whole", _NOTICE, "the Streams application {group} resumes from the backup, with its state"
 )

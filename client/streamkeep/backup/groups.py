@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
 
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError
 from streamkeep.client import Client
-from streamkeep.mirror.catalog import admin_of
+from streamkeep.mirror.catalog import admin_of, groups_with_members
 from streamkeep.mirror.copying.group_offsets import commit_groups
+from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownGroupError
 from streamkeep_common.findings import Finding, listed
@@ -17,6 +19,27 @@ from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GroupInfo
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
+
+
+async def check_share_groups(client: Client, point: RestorePoint) -> list[Finding]:
+    """Raise BackupError if a share group is running, or cannot be created or given its configs."""
+    names = share_groups_in(point.groups)
+    trial = await _copier(client).copy([point], names, validate_only=True)
+    for name, error in trial.failed.items():
+        if error.retriable:
+            raise error
+        raise BackupError(
+            f"share group {name} cannot be restored: {error.message}",
+            advice="Nothing was changed. Correct that, and run this again.",
+        )
+    if running := await groups_with_members(client, sorted(names)):
+        _refuse({"consumers are running": running})
+    return [findings.CONFIGS_KEPT(group=each) for each in trial.kept]
+
+
+def _copier(client: Client) -> ShareGroupCopier:
+    """A restore keeps the configs that it finds: they are newer, and may apply to other topics too."""
+    return ShareGroupCopier(client, timeout_s=client.request_timeout_s, keeps_configs=True)
 
 
 async def check_groups(admin: ClusterAdmin, point: RestorePoint) -> None:
@@ -33,11 +56,15 @@ async def check_groups(admin: ClusterAdmin, point: RestorePoint) -> None:
         if why:
             obstacles.setdefault(why, []).append(group.group)
     if obstacles:
-        reasons = "; ".join(f"{listed(names)} ({why})" for why, names in obstacles.items())
-        raise BackupError(
-            f"these groups cannot be given their offsets: {reasons}",
-            advice="Nothing was changed. Stop their consumers or delete them, and run this again.",
-        )
+        _refuse(obstacles)
+
+
+def _refuse(obstacles: Mapping[str, Sequence[str]]) -> NoReturn:
+    reasons = "; ".join(f"{listed(names)} ({why})" for why, names in obstacles.items())
+    raise BackupError(
+        f"these groups cannot be given their offsets: {reasons}",
+        advice="Nothing was changed. Stop their consumers or delete them, and run this again.",
+    )
 
 
 async def _obstacle(admin: ClusterAdmin, wanted: GroupPoint, found: GroupInfo | StreamkeepError) -> str:
@@ -54,7 +81,8 @@ async def _obstacle(admin: ClusterAdmin, wanted: GroupPoint, found: GroupInfo | 
             return "consumers are running"
         if is_queue and (await admin.list_group_offsets([name])).values_or_raise()[name]:
             return "a consumer group has the name of that queue"
-    await admin.alter_group_offsets(name, {}, validate_only=True)  # checks the permission
+    if not wanted.queue.share_group:  # `check_share_groups` has checked the permission for those.
+        await admin.alter_group_offsets(name, {}, validate_only=True)  # checks the permission
     return ""
 
 
@@ -70,7 +98,9 @@ async def set_groups(client: Client, point: RestorePoint, topics: Sequence[Topic
         if later := [each for each in wanted if each in found and found[each].offset > wanted[each]]:
             await admin.delete_group_offsets(group.group, later)
     by_name = {each.name: each for each in topics}
-    copied = await commit_groups(client, [point], by_name, timeout_s=client.request_timeout_s)
+    copied = await commit_groups(
+        client, [point], by_name, timeout_s=client.request_timeout_s, shares=_copier(client)
+    )
     for error in copied.failed.values():
         if error.retriable or isinstance(error, StaleMirrorVersionError):
             raise error

@@ -138,14 +138,18 @@ def without_tier(topic: NewTopic) -> NewTopic:
     return topic
 
 
-def groups_point(backup: StoredBackup, names: Mapping[str, str]) -> RestorePoint:
-    """Return the groups and queues to restore: those of the topics that keep their names."""
+def groups_point(backup: StoredBackup, names: Mapping[str, str], *, is_whole: bool = False) -> RestorePoint:
+    """Return the groups and queues to restore: those of the topics that keep their names. A restore that
+    `is_whole` also gets the configs of groups that have read nothing yet.
+    """
     point = RestorePoint()
     for group in backup.point.groups:
         if offsets := [each for each in group.topics if names.get(each.topic) == each.topic]:
             point.groups.append(group)
             del point.groups[-1].topics[:]
             point.groups[-1].topics.extend(offsets)
+    shares = {each.queue.share_group for each in point.groups}
+    point.configs.extend(each for each in backup.point.configs if is_whole or each.group in shares)
     return point
 
 

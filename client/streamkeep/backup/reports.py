@@ -39,7 +39,7 @@ class BackupInfo:
     cluster_id: str = ""
     topics: list[str] = field(default_factory=list)
     groups: list[str] = field(default_factory=list)
-    """The consumer groups and work queues."""
+    """The consumer groups, share groups and work queues."""
     size_bytes: int = 0
     warnings: list[str] = field(default_factory=list)
     problem: str = ""

@@ -25,7 +25,7 @@ from streamkeep.mirror.logs.appending import MirrorAppends
 from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to
 from streamkeep.mirror.operations.steps import apply, reaches_log_start
-from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.points import group_names, partitions_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.findings import Finding, Severity, listed, messages
@@ -77,13 +77,13 @@ async def restore_backup(
     restore = _Restore(client, backup, names, plans.link_name(backup.info, latest=latest), report)
     await restore.choose_topics()
     if report.topics:
-        pieces = await restore.check(latest=latest, skip_missing=skip_missing)
+        pieces = await restore.check(latest=latest, skip_missing=skip_missing, is_whole=not topics)
         await restore.check_readers(with_acls=not topics)
         if not topics:
             await _restore_access(admin_of(client), backup, report, dry_run=True)
         if not dry_run:
             promoting = await restore.load(pieces, skip_missing=skip_missing, progress=progress)
-            await restore.move_groups(promoting)
+            await restore.move_groups(promoting, is_whole=not topics)
             if not topics:
                 await _restore_access(admin_of(client), backup, report, dry_run=False)
             await restore.promote(promoting, skip)
@@ -122,12 +122,13 @@ class _Restore:
         done = own - self._begun
         self._report.topics, self._report.unchanged_topics = sorted(self._names.keys() - done), sorted(done)
 
-    async def check(self, *, latest: bool, skip_missing: bool) -> Pieces:
+    async def check(self, *, latest: bool, skip_missing: bool, is_whole: bool) -> Pieces:
         """Raise whatever could refuse the restore, complete its plan, and return the objects to read."""
         client, report, stored = self._client, self._report, self._backup.stored
         names = {name: self._names[name] for name in report.topics}
-        point = plans.groups_point(stored, names)
-        report.groups = [each.group for each in point.groups]
+        point = plans.groups_point(stored, names, is_whole=is_whole)
+        report.groups = sorted(group_names(point))
+        report.details += await groups.check_share_groups(client, point)
         await groups.check_groups(admin_of(client), point)
         pieces = await self._pieces(latest=latest, skip_missing=skip_missing)
         is_tiered = await self._check_bucket(pieces)
@@ -229,8 +230,9 @@ class _Restore:
                 change.branches.add(partition=each.partition, offset=loading.ends[each])
         return await apply(client, copying, changes) + [each for each in topics if each not in copying]
 
-    async def move_groups(self, promoting: Sequence[TopicInfo]) -> None:
-        point = plans.groups_point(self._backup.stored, {it.name: self._names[it.name] for it in promoting})
+    async def move_groups(self, promoting: Sequence[TopicInfo], *, is_whole: bool) -> None:
+        names = {it.name: self._names[it.name] for it in promoting}
+        point = plans.groups_point(self._backup.stored, names, is_whole=is_whole)
         work = partial(groups.set_groups, self._client, point, promoting)
         self._report.details += await with_retries(self._client, work)
 

@@ -11,6 +11,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from streamkeep.backup.reports import BackupInfo
+from streamkeep.mirror.progress.points import group_names
 from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.limits import ID_BYTES, MIB
 from streamkeep_common.seams.bucket import is_object_name
@@ -77,7 +78,7 @@ def decode(data: bytes) -> StoredBackup:
 
 def info_of(name: str, backup: StoredBackup) -> BackupInfo:
     point = backup.point
-    topics, groups = [each.topic for each in point.topics], [each.group for each in point.groups]
+    topics, groups = [each.topic for each in point.topics], sorted(group_names(point))
     return BackupInfo(
         name,
         point.time_ms,

@@ -186,6 +186,10 @@ GROUP_REWOUND = _warning(
     "the groups {groups} go back to the source's offsets; below feature level 11, it is unknown whether they "
     "have committed later ones in the mirrors",
 )
+GROUP_CONFIGS_KEPT = _warning(
+    "group-configs-kept",
+    "the share groups {groups} have members in the destination, and keep other configs than the source's",
+)
 QUEUE_DIFFERS = _error(
     "queue-differs", "queue {group} is missing, or differs in its pause or its dead letters"
 )

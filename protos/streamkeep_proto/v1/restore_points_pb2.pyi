@@ -67,6 +67,7 @@ class RestorePoint(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     HIDDEN_GROUPS_FIELD_NUMBER: _builtins.int
     UNREAD_GROUPS_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     time_ms: _builtins.int
     """When the end offsets were read, by the broker's clock, in ms since 1970-01-01 UTC."""
     cluster_id: _builtins.str
@@ -83,7 +84,13 @@ class RestorePoint(_message.Message):
 
     @_builtins.property
     def unread_groups(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """For a Kafka source: the groups that are left out because their offsets could not be read, each with the reason."""
+        """For a Kafka source: the groups that are left out because their offsets could not be read, each with the reason.
+        Also the share groups, if the request lacks `knows_share_groups`.
+        """
+
+    @_builtins.property
+    def configs(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupConfigs]:
+        """For every matching name that has configs, and every share group with a queue in `groups`; sorted by name."""
 
     def __init__(
         self,
@@ -94,10 +101,11 @@ class RestorePoint(_message.Message):
         cluster_id: _builtins.str = ...,
         hidden_groups: _builtins.int = ...,
         unread_groups: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        configs: _abc.Iterable[Global___GroupConfigs] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "groups", b"groups", "hidden_groups", b"hidden_groups", "time_ms", b"time_ms", "topics", b"topics", "unread_groups", b"unread_groups"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configs", b"configs", "groups", b"groups", "hidden_groups", b"hidden_groups", "time_ms", b"time_ms", "topics", b"topics", "unread_groups", b"unread_groups"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -179,8 +187,52 @@ class GroupPoint(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    GROUP_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    QUEUE_FIELD_NUMBER: _builtins.int
+    QUEUE_STATE_FIELD_NUMBER: _builtins.int
+    IS_QUEUE_WHOLE_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    """The name of the group."""
+    is_queue_whole: _builtins.bool
+    """Whether `queue_state` has all ranges. Otherwise its cursors are at the lowest unfinished offsets."""
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
+        """Its committed offsets, with topic names. For a queue, the lowest unfinished offset of each partition."""
+
+    @_builtins.property
+    def queue(self) -> _queues_pb2.QueueDefinition:
+        """Present if the group is a work queue."""
+
+    @_builtins.property
+    def queue_state(self) -> _queues_pb2.QueueChange:
+        """The queue's state without its leases, if the request has `queue_state_bytes`."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        topics: _abc.Iterable[_groups_pb2.TopicOffsets] | None = ...,
+        queue: _queues_pb2.QueueDefinition | None = ...,
+        queue_state: _queues_pb2.QueueChange | None = ...,
+        is_queue_whole: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_queue_whole", b"is_queue_whole", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupPoint: _TypeAlias = GroupPoint  # noqa: Y015
+
+@_typing.final
+class GroupConfigs(_message.Message):
+    """The configs for one group name in a restore point. The group itself may not exist."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
     @_typing.final
-    class ConfigsEntry(_message.Message):
+    class ValuesEntry(_message.Message):
         DESCRIPTOR: _descriptor.Descriptor
 
         KEY_FIELD_NUMBER: _builtins.int
@@ -200,52 +252,26 @@ class GroupPoint(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     GROUP_FIELD_NUMBER: _builtins.int
-    TOPICS_FIELD_NUMBER: _builtins.int
-    QUEUE_FIELD_NUMBER: _builtins.int
-    QUEUE_STATE_FIELD_NUMBER: _builtins.int
-    IS_QUEUE_WHOLE_FIELD_NUMBER: _builtins.int
-    IS_SHARE_GROUP_FIELD_NUMBER: _builtins.int
-    CONFIGS_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """The name of the group."""
-    is_queue_whole: _builtins.bool
-    """Whether `queue_state` has all ranges. Otherwise its cursors are at the lowest unfinished offsets."""
-    is_share_group: _builtins.bool
-    """The group is a share group. Its progress is in its queues, whose definitions name it."""
     @_builtins.property
-    def topics(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
-        """Its committed offsets, with topic names. For a queue, the lowest unfinished offset of each partition."""
-
-    @_builtins.property
-    def queue(self) -> _queues_pb2.QueueDefinition:
-        """Present if the group is a work queue."""
-
-    @_builtins.property
-    def queue_state(self) -> _queues_pb2.QueueChange:
-        """The queue's state without its leases, if the request has `queue_state_bytes`."""
-
-    @_builtins.property
-    def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The configs that are set for the name. The group itself may not exist."""
+    def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The values that are set, by Kafka's names."""
 
     def __init__(
         self,
         *,
         group: _builtins.str = ...,
-        topics: _abc.Iterable[_groups_pb2.TopicOffsets] | None = ...,
-        queue: _queues_pb2.QueueDefinition | None = ...,
-        queue_state: _queues_pb2.QueueChange | None = ...,
-        is_queue_whole: _builtins.bool = ...,
-        is_share_group: _builtins.bool = ...,
-        configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "group", b"group", "is_queue_whole", b"is_queue_whole", "is_share_group", b"is_share_group", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___GroupPoint: _TypeAlias = GroupPoint  # noqa: Y015
+Global___GroupConfigs: _TypeAlias = GroupConfigs  # noqa: Y015
 
 @_typing.final
 class TakeRestorePointRequest(_message.Message):
@@ -257,15 +283,18 @@ class TakeRestorePointRequest(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     EXCLUDE_GROUPS_FIELD_NUMBER: _builtins.int
     QUEUE_STATE_BYTES_FIELD_NUMBER: _builtins.int
+    KNOWS_SHARE_GROUPS_FIELD_NUMBER: _builtins.int
     queue_state_bytes: _builtins.int
     """The largest state of one queue that is returned whole, in bytes; 0 = return no states."""
+    knows_share_groups: _builtins.bool
+    """The caller selects a share group's queues by that group's name, and copies its configs."""
     @_builtins.property
     def topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Topic ids of 16 bytes each, with at most 100,000 partitions in total."""
 
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Group names, in which `*` matches any text. At most 1,000."""
+        """Group names, in which `*` matches any text. At most 1,000. A share group's queues match by that group's name."""
 
     @_builtins.property
     def exclude_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -278,10 +307,11 @@ class TakeRestorePointRequest(_message.Message):
         groups: _abc.Iterable[_builtins.str] | None = ...,
         exclude_groups: _abc.Iterable[_builtins.str] | None = ...,
         queue_state_bytes: _builtins.int = ...,
+        knows_share_groups: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclude_groups", b"exclude_groups", "groups", b"groups", "queue_state_bytes", b"queue_state_bytes", "topic_ids", b"topic_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclude_groups", b"exclude_groups", "groups", b"groups", "knows_share_groups", b"knows_share_groups", "queue_state_bytes", b"queue_state_bytes", "topic_ids", b"topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -430,6 +460,7 @@ class ReadGroupPositionsResponse(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    CONFIGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """Absent on success."""
@@ -442,16 +473,21 @@ class ReadGroupPositionsResponse(_message.Message):
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The partitions of `__consumer_offsets` that this response covers."""
 
+    @_builtins.property
+    def configs(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupConfigs]:
+        """The matching names that have configs, in no particular order."""
+
     def __init__(
         self,
         *,
         error: _errors_pb2.Error | None = ...,
         groups: _abc.Iterable[Global___GroupPoint] | None = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
+        configs: _abc.Iterable[Global___GroupConfigs] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "groups", b"groups", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "groups", b"groups", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -31,6 +31,7 @@ from streamkeep_common.authorization.terms import (
     WRITE,
 )
 from streamkeep_common.errors import to_proto
+from streamkeep_common.share_groups import owning_group
 from streamkeep_common.topics import TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointRequest, TakeRestorePointResponse
 from streamkeep_proto.v1.transactions_pb2 import (
@@ -116,8 +117,13 @@ async def _take_restore_point(
     response: TakeRestorePointResponse = await proceed(request)
     if response.HasField("point"):
         point, matching = response.point, len(response.point.groups)
-        await keep_visible(point.groups, lambda each: caller.may(DESCRIBE, GROUP, each.group))
+        await keep_visible(
+            point.groups, lambda it: caller.may(DESCRIBE, GROUP, owning_group(it.group, it.queue))
+        )
         point.hidden_groups = matching - len(point.groups)
+        await keep_visible(point.configs, lambda each: caller.may(DESCRIBE, GROUP, each.group))
+        for name in set(point.unread_groups).difference(each.group for each in point.configs):
+            del point.unread_groups[name]
     return response
 
 

@@ -10,7 +10,7 @@ from streamkeep.mirror.catalog import admin_of, groups_with_members, offsets_of
 from streamkeep.mirror.comparison.facts import Access, Facts, GroupOffsets, Groups
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.planning import UNUSED_DETAIL, State, TopicPlan, settings_in
-from streamkeep.mirror.progress.points import partitions_of
+from streamkeep.mirror.progress.points import partitions_of, selected_groups
 from streamkeep.mirror.progress.state import LinkState, read_checkpoints
 from streamkeep.mirror.sources.source import Source, SourcePartition
 from streamkeep.topic_partition import TopicPartition
@@ -42,9 +42,10 @@ async def gather(
     starts = await offsets_of(destination, checkpoints, "earliest")
     ends = await offsets_of(destination, checkpoints, "latest")
     copied = {each: range(max(starts[each], it.intact_from), ends[each]) for each, it in checkpoints.items()}
-    listed = [each.group for each in await admin_of(destination).list_groups()] if mirrors else []
+    listed = await admin_of(destination).list_groups() if mirrors else []
+    also = [each.group for each in listed if config.selects_group(each.share_group or each.group)]
     due = selected_groups(config, due)
-    groups = await read_groups(destination, due, also=list(filter(config.selects_group, listed)))
+    groups = await read_groups(destination, due, also)
     latest = selected_groups(config, await take_latest())
     retained_from = {}
     for each, point in partitions_of(latest):
@@ -54,7 +55,7 @@ async def gather(
     old = [each.source for each in wanted.values() if each.source is not None and each.may_grow]
     unmoved = {name for name, each in plans.items() if each.source is not None and not each.is_promoted}
     staying = unmoved - wanted.keys() - {SCHEMAS_TOPIC}  # A mirror of the registry serves its schemas too.
-    letters = {each.queue.dead_letters for each in latest.groups if each.HasField("queue")}
+    letters = {each.queue.dead_letters for each in latest.groups if each.queue.dead_letters}
     staying |= {each for each in letters if not config.selects_topic(each)}  # These may not exist yet.
     facts = Facts(
         config=config,
@@ -95,17 +96,6 @@ async def mark_unused_registry(
     except StreamkeepError:  # It may have schemas, so the conflict stays an error.
         return plans
     return plans | {SCHEMAS_TOPIC: plan._replace(detail=UNUSED_DETAIL)} if is_unused else plans
-
-
-def selected_groups(config: LinkConfig, point: RestorePoint) -> RestorePoint:
-    """Return `point` without the groups that the link does not select."""
-    groups = [each for each in point.groups if config.selects_group(each.group)]
-    return RestorePoint(
-        topics=point.topics,
-        groups=groups,
-        hidden_groups=point.hidden_groups,
-        unread_groups=point.unread_groups,
-    )
 
 
 async def read_groups(destination: Client, point: RestorePoint, also: Collection[str] = ()) -> Groups:

@@ -14,11 +14,13 @@ from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
 from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
+from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest, CommitOffsetsResponse, TopicOffsets
 from streamkeep_proto.v1.queues_pb2 import (
@@ -41,6 +43,7 @@ class CopiedGroups(NamedTuple):
     active: list[str]
     """The groups whose offsets differ, and which have members in the destination cluster."""
     failed: dict[str, StreamkeepError]
+    """A share group stands for its queues."""
     behind: list[str]
     """Those of the `active` groups that lack one of the offsets, or have a lower one."""
     kept_queues: list[str]
@@ -49,17 +52,20 @@ class CopiedGroups(NamedTuple):
     """The work queues of which only the lowest unfinished offsets were copied."""
     rewound: set[str]
     """Below feature level 11, the groups that were moved back, although they may have committed there."""
+    kept_configs: list[str]
+    """The share groups that keep other configs than the source's."""
 
 
 async def commit_groups(
     client: Client,
-    points: Iterable[RestorePoint],
+    points: Sequence[RestorePoint],
     mirrors: Mapping[str, TopicInfo],
     *,
     timeout_s: float,
     validate_only: bool = False,
     restored: dict[str, bytes] | None = None,
     copied: CopiedOffsets | None = None,
+    shares: ShareGroupCopier | None = None,
 ) -> CopiedGroups:
     """Copy the group offsets and queue states in `points` (snapshots of the source's offsets) to the
     destination, for the topics in `mirrors`. Offsets that are already committed are skipped.
@@ -67,9 +73,14 @@ async def commit_groups(
     A commit fails if the topic's mirror state has changed since `mirrors` was read, as after a failover. The
     brokers do not move back a group that has committed in a mirror itself; below feature level 11, `copied`
     is needed to recognize one. `restored` lets a caller that repeats the call skip the queues that have not
-    changed. Both are updated.
+    changed, and `shares` likewise the share groups. All three are updated.
     """
     groups = _merged(points, mirrors)
+    shares = shares or ShareGroupCopier(client, timeout_s=timeout_s)
+    shared = await shares.copy(points, share_groups_in(groups.values()), validate_only=validate_only)
+    groups = {
+        name: each for name, each in groups.items() if shared.is_supported or not each.queue.share_group
+    }
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
     copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored, copied)
     ordered = list(groups.values())
@@ -88,7 +99,7 @@ async def commit_groups(
         copied.forget_others(groups, mirrors.values())
     copy.result.rewound.difference_update(copy.result.active, copy.result.failed)
     copy.result.active.sort()
-    return copy.result
+    return copy.result._replace(failed=shared.failed | copy.result.failed, kept_configs=shared.kept)
 
 
 async def _has_recovery_level(client: Client) -> bool:
@@ -130,7 +141,7 @@ class _Copy:
     validate_only: bool
     restored: dict[str, bytes]
     copied: CopiedOffsets | None
-    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set()))
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set(), []))
 
     def spare_moved(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
         """Remove from `group` the offsets that would undo its own commits in the mirrors."""
@@ -152,7 +163,7 @@ class _Copy:
         if isinstance(current, UnknownGroupError):
             current = {}
         if isinstance(current, StreamkeepError):
-            self.result.failed[group.group] = current
+            self.result.failed[owning_group(group.group, group.queue)] = current
             return
         if group.HasField("queue") and not (group.HasField("queue_state") and group.is_queue_whole):
             self.result.partial_queues.append(group.group)
@@ -163,7 +174,7 @@ class _Copy:
             if group.HasField("queue") or any(_is_behind(each, current) for each in group.topics):
                 self.result.behind.append(group.group)
         except StreamkeepError as error:
-            self.result.failed[group.group] = error
+            self.result.failed[owning_group(group.group, group.queue)] = error
         else:
             if self.copied is not None and not self.validate_only:
                 for each in group.topics:

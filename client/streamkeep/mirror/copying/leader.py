@@ -32,6 +32,7 @@ from streamkeep.mirror.copying.acls import AclCopier
 from streamkeep.mirror.copying.destination import Destination
 from streamkeep.mirror.copying.group_offsets import commit_groups
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
+from streamkeep.mirror.copying.share_groups import ShareGroupCopier
 from streamkeep.mirror.copying.starts import first_cuts
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.checkpoints import MAX_ERROR_BYTES
@@ -465,6 +466,7 @@ class Leader:
     async def _follow_groups(self) -> None:
         destination = self._destination
         restored: dict[str, bytes] = {}
+        shares = ShareGroupCopier(self._client, timeout_s=CALL_TIMEOUT_S)
         given = CopiedOffsets(destination.state, destination.topics.values())
         while True:
             await self._has_stored.wait()
@@ -473,7 +475,13 @@ class Leader:
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
                 copied = await commit_groups(
-                    self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S, restored=restored, copied=given
+                    self._client,
+                    points,
+                    mirrors,
+                    timeout_s=CALL_TIMEOUT_S,
+                    restored=restored,
+                    copied=given,
+                    shares=shares,
                 )
                 for group in sorted(copied.rewound):
                     _logger.warning(

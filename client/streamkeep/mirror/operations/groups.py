@@ -10,9 +10,11 @@ from streamkeep.mirror.catalog import admin_of, groups_with_members
 from streamkeep.mirror.copying.group_offsets import CopiedGroups, commit_groups
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.operations.plans import Report, refuse
+from streamkeep.mirror.progress.points import group_names
 from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError
 from streamkeep_common.findings import Finding, Severity
+from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
@@ -56,8 +58,10 @@ async def move_groups(
             codes.rated((it for it in ahead if it.group not in moved), Severity.ERROR, {codes.GROUP_AHEAD})
         )
     report.add([*failures, *_of_outcome(copied)])
-    groups = {group.group for point in points for group in point.groups}
-    report.groups = sorted(groups.difference(copied.active, copied.failed))
+    busy = (
+        owning_group(it.group, it.queue) for each in points for it in each.groups if it.group in copied.active
+    )
+    report.groups = sorted(group_names(*points).difference(busy, copied.failed))
     report.active_groups = copied.active
 
 
@@ -67,6 +71,7 @@ def _of_outcome(copied: CopiedGroups) -> Iterator[Finding]:
         (codes.GROUP_REWOUND, copied.rewound),
         (codes.QUEUE_PARTIAL, copied.partial_queues),
         (codes.QUEUE_KEPT, copied.kept_queues),
+        (codes.GROUP_CONFIGS_KEPT, copied.kept_configs),
     ):
         yield from (kind(group=each) for each in sorted(groups))
 

@@ -16,7 +16,7 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.steps import POLL_S, StoredPoints
 from streamkeep.mirror.planning import UNUSED_DETAIL, TopicPlan, plan_topics
-from streamkeep.mirror.progress.points import partitions_of
+from streamkeep.mirror.progress.points import group_names, partitions_of
 from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
 from streamkeep.mirror.sources.source import Source
 from streamkeep_common.findings import Finding, Kind, Severity, listed
@@ -135,5 +135,5 @@ async def unselected_groups(config: LinkConfig, source: Client, topics: Sequence
         return []
     async with aclosing(ClusterSource(source, everything, queue_state_bytes=0)) as reading:
         point = await reading.take_point([source_topic(each) for each in topics])
-    names = filter(everything.selects_group, (each.group for each in point.groups))
+    names = filter(everything.selects_group, sorted(group_names(point)))
     return [codes.GROUP_UNSELECTED(group=each) for each in names if not config.selects_group(each)]

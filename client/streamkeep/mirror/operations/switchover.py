@@ -20,7 +20,6 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link
-from streamkeep.mirror.comparison.gathering import selected_groups
 from streamkeep.mirror.comparison.records import last_batch_differences
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.operations import plans
@@ -39,7 +38,7 @@ from streamkeep.mirror.operations.steps import (
     silently,
 )
 from streamkeep.mirror.operations.survey import Survey, unselected_groups
-from streamkeep.mirror.progress.points import partitions_in
+from streamkeep.mirror.progress.points import group_names, partitions_in, selected_groups
 from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_common.findings import Severity
@@ -223,16 +222,21 @@ class _Move:
     async def _final_groups(self, topics: Sequence[TopicInfo]) -> RestorePoint:
         """Return a restore point of the source. Raises MirrorOperationError if a group has members."""
         source, described = self._survey.source, [source_topic(each) for each in topics]
-        names = {each.group for each in self._survey.point.groups if self._config.selects_group(each.group)}
+        names = _possible_readers(selected_groups(self._config, self._survey.point))
         # A consumer's last commit precedes its leaving, so only a point after the check is final.
         plans.check_inactive(await source.active_groups(names))
         for _ in range(2):
             point = selected_groups(self._config, await source.take_point(described))
-            if not (new := {each.group for each in point.groups} - names):
+            if not (new := _possible_readers(point) - names):
                 break
             plans.check_inactive(await source.active_groups(new))
             names |= new
         return point
+
+
+def _possible_readers(point: RestorePoint) -> set[str]:
+    """A share consumer joins its group before its queues, and can acknowledge records after it has left."""
+    return group_names(point) | {each.group for each in point.groups}
 
 
 async def resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:

@@ -7,8 +7,8 @@ wholly or not at all.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import KIB
+from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
@@ -195,7 +196,8 @@ def stored_points(
                 is_from_mirror=topic.topic in pending.relayed,
             )
     queue_bytes: Counter[str] = Counter()
-    for group in (each for each in point.groups if config.selects_group(each.group)):
+    point = selected_groups(config, point)
+    for group in point.groups:
         queue = group.queue if group.HasField("queue") else None
         for offsets in group.topics:
             if offsets.topic in parts:
@@ -206,7 +208,35 @@ def stored_points(
                 if group.HasField("queue_state") and queue_bytes[offsets.topic] <= MAX_QUEUE_STATES_BYTES:
                     added.queue_state.CopyFrom(group.queue_state)
                     added.is_queue_whole = group.is_queue_whole
+    _add_configs(point, [parts[name].point for name in sorted(parts)])
     return parts
+
+
+def _add_configs(point: RestorePoint, parts: Sequence[RestorePoint]) -> None:
+    """Store a group's configs with each of its queues or, if it has none, with the first topic."""
+    readers = defaultdict(list)
+    for part in parts:
+        for group in part.groups:
+            readers[group.queue.share_group].append(part)
+    for each in point.configs:
+        for part in readers.get(each.group, parts[:1]):
+            part.configs.append(each)
+
+
+def selected_groups(config: LinkConfig, point: RestorePoint) -> RestorePoint:
+    """Return `point` without the groups that the link does not select."""
+    return RestorePoint(
+        topics=point.topics,
+        groups=[each for each in point.groups if config.selects_group(owning_group(each.group, each.queue))],
+        configs=[each for each in point.configs if config.selects_group(each.group)],
+        hidden_groups=point.hidden_groups,
+        unread_groups=point.unread_groups,
+    )
+
+
+def group_names(*points: RestorePoint) -> set[str]:
+    """Return the names of the groups and queues in these points, with share groups for their queues."""
+    return {owning_group(each.group, each.queue) for point in points for each in point.groups}
 
 
 def point_of_partition(

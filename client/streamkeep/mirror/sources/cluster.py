@@ -71,6 +71,7 @@ class ClusterSource:
             groups=self._config.groups,
             exclude_groups=[f"{STATE_PREFIX}*", *self._config.exclude_groups][:MAX_PATTERNS],
             queue_state_bytes=self._queue_state_bytes,
+            knows_share_groups=True,
         )
         address, self._point_broker = self._point_broker or await self._any_broker(), ""
         response = await self._client.call_broker(
