@@ -198,7 +198,7 @@ async def test_other_logs_and_a_copy_in_progress_get_no_notice(logs):
 
 def shift(inbox, names):
     """Rotate as Python's RotatingFileHandler does, which renames every older file."""
-    for number in range(len(list(inbox.folder.iterdir())) - 1, 0, -1):
+    for number in range(len(list(os.scandir(inbox.folder))) - 1, 0, -1):
         inbox.rename(names.format(number), names.format(number + 1))
     rename(inbox, names.format(1))
 
