@@ -104,8 +104,8 @@ streams-foreign-keys: setup ## Flights joined to changing planes while a process
 forks: setup ## A producer under servers that fork, and 1,000 forks; needs Debian's uwsgi-plugin-python3 (ONLY, ROUNDS, FORKS)
 	$(BIN)/python -m tests.acceptance.forks $(if $(ONLY),--only $(ONLY)) --rounds $(or $(ROUNDS),5) --forks $(or $(FORKS),1000)
 
-newest-python: setup ## The tests of consumer loops on another Python; needs micromamba (VERSION, SEEDS)
-	tests/acceptance/newest_python.sh $(or $(VERSION),3.14) $(or $(SEEDS),20)
+newest-python: ## The demo, the quick suite, forks and consumer loops on the newest Python; needs micromamba (PYTHON_VERSION, SEEDS)
+	tests/acceptance/newest_python.sh $(or $(PYTHON_VERSION),3) $(or $(SEEDS),20)
 
 floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that are allowed
 	tests/acceptance/floors.sh
