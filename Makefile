@@ -5,7 +5,7 @@ BIN    := $(VENV)/$(if $(filter Windows_NT,$(OS)),Scripts,bin)
 STAMP  := $(VENV)/.synced
 # uv searches HOME for its own Pythons and fails if HOME is unreadable, so it is given an empty directory.
 UV     := UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none
-SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
+SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --extra all
 CODE   := common client coordinator broker cli tests scripts examples deploy
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
