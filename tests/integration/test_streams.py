@@ -70,6 +70,8 @@ def running(cluster, app):
 
 @pytest.mark.parametrize(("store", "restored"), [("memory", 2), ("sqlite", 0), ("rocksdb", 0)])
 def test_a_second_run_goes_on_from_the_first(cluster, topic, tmp_path, store, restored):
+    if store == "rocksdb":
+        pytest.importorskip("rocksdict")
     app = counting(topic, store=store, state_dir=tmp_path)
     for words in ("a b a", "a c"):
         send(cluster, topic, words)

@@ -12,6 +12,9 @@ from streamkeep_common.seams.real.disk import RealDisk
 
 @pytest.fixture(params=["sqlite", "rocksdb"])
 def opened(request, tmp_path):
+    if request.param == "rocksdb":
+        pytest.importorskip("rocksdict")
+
     @contextmanager
     def open_store(app="a", topic_id=b"1", end=20, now_ms=0, cut_version=0):
         options = App(app, store=request.param, state_dir=tmp_path)._options
