@@ -10,6 +10,8 @@ CODE   := common client coordinator broker cli tests scripts examples deploy
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
+# Otherwise every worker and child process compiles the tests again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
 	test-sdk released-tests clean
@@ -37,11 +39,12 @@ demo: setup ## Stream a month of flights through a cluster while a broker is kil
 console: setup ## Open the web console on a temporary cluster with flights flowing
 	@$(BIN)/streamctl demo --console
 
-test: setup ## Run the tests, except the slow suites
-	$(PYTEST) -m 'not slow'
+test: setup ## Run the quick suite: unit tests, and a failover in a real cluster
+	$(PYTEST) --suite quick
 
 test-all: test ## Also run the slow suites: simulations and clusters of real processes
-	$(PYTEST) -m slow
+	$(PYTEST) --suite slow
+	$(PYTEST) --suite simulations
 
 test-sdk: setup ## Run the SDK's tests that need no server, as on macOS and Windows
 	$(PYTEST) -m 'not process' $(addprefix tests/unit/sdk/,admin blocking client consumer producer records)

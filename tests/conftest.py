@@ -5,12 +5,12 @@ from __future__ import annotations
 import gc
 import signal
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-SLOW_SUITES = ("tests/simulated/", "tests/integration/", "tests/security/")
-REAL_TIME_CONTRACTS = "tests/simulated/contracts/"
+from tests.suites import SUITES, has_tests_of
 
 # No deadline: on a busy machine a slow example says nothing about the code. The suite tries the same inputs
 # every time; `make fuzz` looks for new ones.
@@ -31,25 +31,26 @@ def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
     return (yield) + 1
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "virtual_time: never waits for real time; CI runs it at low priority")
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", choices=list(SUITES), help="collect only this suite of tests/suites.py")
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests of the slow suites, before `-m` selects by marks."""
-    for item in items:
-        if item.nodeid.startswith(SLOW_SUITES):
-            item.add_marker("slow")
-        if item.nodeid.startswith("tests/simulated/") and not item.nodeid.startswith(REAL_TIME_CONTRACTS):
-            item.add_marker("virtual_time")
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    suite = config.getoption("suite")
+    return True if suite and not has_tests_of(suite, collection_path) else None
 
 
-def pytest_collection_finish() -> None:
-    """Modules and collected tests live to the end. Hundreds of tests force a garbage collection, and each
-    would scan them for up to a second."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Modules and collected tests live to the end, so the garbage collector scans them only once. Hundreds of
+    tests force a collection, and each would take up to a second."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+        gc.collect()
+        gc.freeze()
 
 
 @pytest.fixture(autouse=True, scope="session")
