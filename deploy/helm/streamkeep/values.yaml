@@ -12,10 +12,11 @@ clusterDomain: cluster.local
 commonLabels: {}
 
 image:
-  # The image, with its registry. Build it from deploy/docker/Dockerfile.
+  # The image, with its registry. Build it from deploy/docker/Dockerfile. `global.imageRegistry` is ignored.
   # @schema {minLength: 1}
   repository: streamkeep
-  # Its tag. By default it is the chart's appVersion.
+  # Its tag. By default it is the chart's appVersion. Quote a tag such as `"1.10"` or `"0123"`, which YAML would change.
+  # @schema {type: [string, number], minimum: 0}
   tag: ""
   # A digest such as `sha256:...`, which replaces the tag.
   # @schema {pattern: "^(sha256:[0-9a-f]{64})?$"}
@@ -23,7 +24,7 @@ image:
   # When nodes pull the image.
   # @schema {enum: [Always, IfNotPresent, Never]}
   pullPolicy: IfNotPresent
-  # The names of secrets for pulling it.
+  # The names of secrets for pulling it. `global.imagePullSecrets` is ignored.
   # @schema names
   pullSecrets: []
 
@@ -32,6 +33,9 @@ image:
 # `pod` takes the same options. Its maps are merged with these, and its lists replace them. Anti-affinity terms
 # are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts.
 # `env` follows Kubernetes' rules for `$(NAME)`, and takes no server settings other than listeners.
+# `envFrom` adds the variables of secrets or ConfigMaps, which the chart cannot check and its own override.
+# Each of `topologySpreadConstraints` replaces the chart's with the same `topologyKey`, and by default selects the
+# workload's own pods.
 # @schema pod
 pods: {}
 # Leave the pods' `fsGroup` to the platform, as OpenShift demands.
@@ -45,8 +49,11 @@ coordinators:
     # The size of each coordinator's volume.
     # @schema quantity
     size: 1Gi
-    # Its StorageClass. By default it is the cluster's default class.
+    # Its StorageClass. By default it is the cluster's default class. `global.storageClass` is ignored.
     className: ""
+    # Labels for the volume claims. Kubernetes refuses a change unless the StatefulSet is replaced.
+    # @schema strings
+    labels: {}
   # `hard` never puts two coordinators on one node; `soft` does if it must.
   # @schema {enum: [soft, hard]}
   antiAffinity: soft
@@ -70,8 +77,11 @@ brokers:
     # The size of each volume.
     # @schema quantity
     size: 10Gi
-    # Its StorageClass. By default it is the cluster's default class.
+    # Its StorageClass. By default it is the cluster's default class. `global.storageClass` is ignored.
     className: ""
+    # Labels for the volume claims. Kubernetes refuses a change unless the StatefulSet is replaced.
+    # @schema strings
+    labels: {}
     # The number of volumes of each broker, each with one log directory.
     # @schema {minimum: 1, maximum: 16}
     volumes: 1
@@ -88,7 +98,7 @@ brokers:
   # Annotations for the service account of the brokers and the backup job, such as a cloud identity for the bucket.
   # @schema strings
   serviceAccountAnnotations: {}
-  # Broker settings, such as `max_in_flight_bytes: 256MiB`. A change restarts the pods one at a time.
+  # Broker settings, such as `max_in_flight_bytes: 64MiB`. A change restarts the pods one at a time.
   # @schema brokerSettings
   settings: {}
   # Requests and limits. Set no CPU limit, because a throttled broker misses heartbeats and is fenced. The memory
@@ -359,6 +369,9 @@ monitoring:
     # Its labels, by which Grafana finds it.
     # @schema strings
     labels: {grafana_dashboard: "1"}
+    # Its annotations, such as the one that names Grafana's folder.
+    # @schema strings
+    annotations: {}
 
 jobs:
   # Requests and limits of the chart's own jobs and of `helm test`.

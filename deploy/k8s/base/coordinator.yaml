@@ -58,7 +58,9 @@ spec:
       volumes:
       - {name: tmp, emptyDir: {sizeLimit: 64Mi}}
   volumeClaimTemplates:
-  - metadata: {name: data}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata: {name: data}
     spec:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: 1Gi}}

@@ -53,6 +53,7 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 {{- fail (printf "env cannot set %s: use brokers.settings or coordinators.settings" .name) -}}
 {{- end }}{{ end -}}
 {{- $_ := set $container "env" (concat $env ($options.env | default list) | default list) -}}
+{{- with $options.envFrom }}{{ $_ := set $container "envFrom" . }}{{ end -}}
 {{- $_ := set $container "volumeMounts" (concat $mounts ($options.volumeMounts | default list) | default list) -}}
 {{- $_ := set $spec "volumes" (concat $volumes ($options.volumes | default list) | default list) -}}
 {{- $_ := set $container "resources" ($values.resources | default dict) -}}
@@ -71,6 +72,18 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
 {{- end -}}
 {{- $_ := mergeOverwrite $spec (pick $options "nodeSelector" "tolerations" "affinity" "priorityClassName" "securityContext") -}}
 {{- with $apart }}{{ $_ := mergeOverwrite $spec.affinity.podAntiAffinity . }}{{ end -}}
+{{- with $options.topologySpreadConstraints -}}
+{{- $spread := . -}}
+{{- $keys := list -}}
+{{- range . -}}
+{{- $keys = append $keys .topologyKey -}}
+{{- if not (hasKey . "labelSelector") -}}
+{{- $_ := set . "labelSelector" (dict "matchLabels" (include "streamkeep.selector" (list $root $component) | fromYaml)) -}}
+{{- end -}}
+{{- end -}}
+{{- range $spec.topologySpreadConstraints }}{{ if not (has .topologyKey $keys) }}{{ $spread = append $spread . }}{{ end }}{{ end -}}
+{{- $_ := set $spec "topologySpreadConstraints" $spread -}}
+{{- end -}}
 {{- /* A pod that has an account of its own needs that account's permissions. */ -}}
 {{- $_ := merge $spec (pick $options "serviceAccountName") -}}
 {{- range $root.Values.image.pullSecrets -}}

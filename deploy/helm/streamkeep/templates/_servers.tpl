@@ -109,7 +109,14 @@ spec:
   template: {{- toYaml $pod | nindent 4 }}
   volumeClaimTemplates:
   {{- range until (int ($values.storage.volumes | default 1)) }}
-  - metadata: {name: data{{ if . }}{{ add1 . }}{{ end }}}
+  {{- /* The API server adds the version and the kind, and Argo CD would report them as a difference. */}}
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      name: data{{ if . }}{{ add1 . }}{{ end }}
+      {{- with $values.storage.labels }}
+      labels: {{ toJson . }}
+      {{- end }}
     spec:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: {{ quote $values.storage.size }}}}

@@ -5,6 +5,18 @@
 {{- fail "enabled: false takes effect only as the `condition` of a dependency in Chart.yaml" -}}
 {{- end -}}
 
+{{- /* A values file gives every number as a float: 1.10 as 1.1, the version 2.0 as 2, and a long one rounded. */ -}}
+{{- if and (kindIs "float64" $values.image.tag) (not (regexMatch "^[0-9]{3,15}$" (toJson $values.image.tag))) -}}
+{{- fail (printf "image.tag was read as the number %v, which may not be what you wrote: quote it, or use --set-string" $values.image.tag) -}}
+{{- end -}}
+
+{{- range $role := list "coordinator" "broker" -}}
+{{- $own := include "streamkeep.selector" (list $ $role) | fromYaml -}}
+{{- range $label, $_ := (get $values (print $role "s")).storage.labels }}{{ if hasKey $own $label -}}
+{{- fail (printf "%ss.storage.labels cannot replace the chart's label %s" $role $label) -}}
+{{- end }}{{ end -}}
+{{- end -}}
+
 {{- with $values.outside }}{{ if .enabled -}}
 {{- if not .host }}{{ fail "outside.enabled needs outside.host, such as {role}-{id}.shop.example.com" }}{{ end -}}
 {{- if not (or .kafka .streamkeep) }}{{ fail "outside.enabled needs outside.kafka or outside.streamkeep" }}{{ end -}}

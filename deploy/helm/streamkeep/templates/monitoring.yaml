@@ -51,7 +51,7 @@ spec:
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "streamkeep.metadata" (list $ "monitoring" "dashboard" (dict "labels" .dashboard.labels)) }}
+{{ include "streamkeep.metadata" (list $ "monitoring" "dashboard" (dict "labels" .dashboard.labels "annotations" .dashboard.annotations)) }}
 data:
   {{ $.Release.Namespace }}-{{ $name }}.json: {{ toJson $dashboard | quote }}
 {{- end }}
