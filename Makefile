@@ -19,11 +19,13 @@ unexport PYTHONDONTWRITEBYTECODE
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
 # uv is installed into the virtual environment, so nothing has to be installed by hand.
-$(STAMP): pyproject.toml uv.lock
+$(BIN)/uv:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Streamkeep needs python >= 3.11; set PYTHON=/path/to/python3.11"; exit 1; }
-	@echo "creating $(VENV)/ (once; this takes a few seconds)" >&2
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV) || { rm -rf $(VENV); echo "python's venv module is missing: install it (Debian: apt install python3-venv) or set PYTHON="; exit 1; }
-	@test -x $(BIN)/uv || $(BIN)/python -m pip install --quiet --no-cache-dir --disable-pip-version-check 'uv>=0.9'
+	@test -x $@ || $(BIN)/python -m pip install --quiet --no-cache-dir --disable-pip-version-check 'uv>=0.9'
+
+$(STAMP): pyproject.toml uv.lock | $(BIN)/uv
+	@echo "installing the dependencies into $(VENV)/ (once; this can take a minute)" >&2
 	@$(SYNC) --compile-bytecode
 	@$(BIN)/python -m compileall -q protos common client coordinator broker cli
 	@touch $@

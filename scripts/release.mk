@@ -4,7 +4,7 @@ TOOLS   := $(VENV)/publish
 CHART   := deploy/helm/streamkeep
 VERSION  = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 
-$(TOOLS)/.synced: $(STAMP)
+$(TOOLS)/.synced: pyproject.toml uv.lock | $(BIN)/uv
 	@$(UV) UV_PROJECT_ENVIRONMENT=$(TOOLS) $(BIN)/uv sync --quiet --no-cache --frozen --python $(BIN)/python --only-group publish
 	@touch $@
 

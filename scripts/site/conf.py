@@ -26,7 +26,7 @@ include_patterns = ["*.md", "docs/**.md", "deploy/**.md"]
 # Otherwise Sphinx walks through every file of these.
 exclude_patterns = [".*", "site", "dist", "tests", "**/node_modules"]
 
-extensions = ["myst_parser"]
+extensions = ["myst_parser", "sphinx_copybutton"]
 myst_heading_anchors = 6
 smartquotes = False
 highlight_language = "text"
@@ -40,6 +40,11 @@ html_css_files = ["site.css"]
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False
+# From a terminal session, only the commands are copied: not line numbers, prompts or output.
+copybutton_exclude = ".linenos, .gp, .go"
+
+FILE_FENCE = re.compile(r"^( *)(`{3,})(\w+) ([\w./-]*\.\w+)$", re.MULTILINE)
+"""Opens an example that is a file. A name without a dot only identifies the example to the tests."""
 
 
 def navigation(readme: str) -> str:
@@ -63,6 +68,10 @@ def add_navigation(_app: Sphinx, page: str, source: list[str]) -> None:
         source[0] += navigation(source[0])
 
 
+def add_captions(_app: Sphinx, _page: str, source: list[str]) -> None:
+    source[0] = FILE_FENCE.sub(r'\1\2{code-block} \3\n\1:caption: "`\4`"\n', source[0])
+
+
 class FoldersAsText(SphinxPostTransform):
     """A repository browser can show a folder, and the site cannot. A link to one becomes its text."""
 
@@ -83,4 +92,5 @@ def setup(app: Sphinx) -> None:
     app.add_lexer("vector", TextLexer)
     app.add_post_transform(FoldersAsText)
     app.connect("source-read", add_navigation)
+    app.connect("source-read", add_captions)
     app.connect("build-finished", copy_front_page)
