@@ -83,6 +83,7 @@ def test_the_component_and_the_chart_connect_the_console_to_the_registry_alike(t
         for each in of_kind(resources, "Deployment")
         if each["metadata"]["name"].endswith("console")
     )
+    chart = re.sub(r"console-registry-[0-9a-f]{8}", "console-registry", chart)
     assert plain.replace("streamkeep-registry.$(POD_NAMESPACE)", "registry.web") == chart
 
 

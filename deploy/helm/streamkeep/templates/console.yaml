@@ -1,7 +1,10 @@
 {{/* The user as which the console calls the release's registry, which accepts no certificates. Empty if it does not. */}}
 {{- define "streamkeep.consoleRegistryUser" -}}
 {{- $namesAnother := regexMatch "\"--schema-registry[=\"]" (toJson .Values.console.args) -}}
-{{- if and .Values.console.enabled .Values.registry.enabled (not $namesAnother) }}console-registry{{ end -}}
+{{- if and .Values.console.enabled .Values.registry.enabled (not $namesAnother) -}}
+{{- /* The job sets its password and rights, so it must not be a name that someone may have chosen. */ -}}
+console-registry-{{ include "streamkeep.name" . | sha256sum | trunc 8 }}
+{{- end -}}
 {{- end -}}
 
 {{- define "streamkeep.pod.console" -}}
