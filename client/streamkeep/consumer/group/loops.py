@@ -27,6 +27,8 @@ from streamkeep_common.client_log import get_logger
 T = TypeVar("T")
 
 _LOOP_HEADS = ("FOR_ITER", "GET_ANEXT")
+_FILLERS = ("CACHE", "EXTENDED_ARG", "NOP")
+"""These can stand between the creation of an iterator and the head of its loop."""
 _LOOP_EXITS = ("POP_TOP", "POP_ITER")
 """The bytecode instructions that show that the application left its `for` loop with `break` or `return`, not
 with an exception.
@@ -90,7 +92,7 @@ def _outcome(code: CodeType, *, began_at: int, ended_at: int) -> Outcome:
             return Outcome.UNKNOWN  # An adapter such as `takewhile` ran out, and may have dropped a record.
         return Outcome.DOUBTFUL if ended_at in _after_handlers(code, began_at) else Outcome.PROCESSED
     # An adapter such as `islice` may release the iterator at any instruction without an exception.
-    second = next((name for name in names[began_at // 2 + 1 :] if name not in ("EXTENDED_ARG", "NOP")), "")
+    second = next((name for name in names[began_at // 2 + 1 :] if name not in _FILLERS), "")
     is_direct = first in ("GET_ITER", "GET_AITER") and second in _LOOP_HEADS
     return Outcome.FAILED if is_direct and last not in _OUTSIDE_THE_BODY else Outcome.UNKNOWN
 
