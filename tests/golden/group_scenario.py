@@ -34,9 +34,16 @@ from tests.support.group_world import GROUP, GroupWorld, HandMember
 Options = dict[str, str]
 
 
+class _InOrder(random.Random):
+    """asyncio's number of callbacks differs between Pythons, and so would a seeded order."""
+
+    def shuffle(self, _callbacks) -> None:
+        pass
+
+
 def run_script(script: str, kind: type[Scenario] | None = None) -> str:
     """The script with the trace that it has now."""
-    loop = SimLoop(random.Random(1), max_time_s=1e9, max_steps=10**9)
+    loop = SimLoop(_InOrder(), max_time_s=1e9, max_steps=10**9)
     try:
         scenario = loop.run_until_complete(_made(kind or Scenario))
         return traced(script, lambda line: loop.run_until_complete(scenario.run(line)))
