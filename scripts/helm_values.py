@@ -38,7 +38,13 @@ SET_BY_CHART = (
     "data_dir data_dirs rack shards tier_options tier_credentials super_users"
 )
 """Settings that follow from other values, or that the pods' ports and probes do not allow."""
-OPTIONAL = (("console", "args"), ("registry", "args"), ("coordinators", "storage", "labels"), ("brokers", "storage", "labels"), ("monitoring", "dashboard", "annotations"))
+OPTIONAL = (
+    ("console", "args"),
+    ("registry", "args"),
+    ("coordinators", "storage", "labels"),
+    ("brokers", "storage", "labels"),
+    ("monitoring", "dashboard", "annotations"),
+)
 """Values that `helm upgrade --reuse-values` does not find in a release of an earlier chart."""
 
 
@@ -102,12 +108,17 @@ DEFINITIONS: dict[str, Schema] = {
         nodeSelector=STRINGS,
         tolerations=array(OBJECT),
         affinity=record(nodeAffinity=OBJECT, podAffinity=OBJECT, podAntiAffinity=OBJECT),
-        topologySpreadConstraints=array(OBJECT | {"required": ["maxSkew", "topologyKey", "whenUnsatisfiable"]}),
+        topologySpreadConstraints=array(
+            OBJECT | {"required": ["maxSkew", "topologyKey", "whenUnsatisfiable"]}
+        ),
         priorityClassName=TEXT,
         serviceAccountName=TEXT,
         securityContext=OBJECT,
         env=array(record("name", name=TEXT, value={"type": "string"}, valueFrom=OBJECT)),
-        envFrom=array(record(prefix=TEXT, configMapRef=OBJECT, secretRef=OBJECT) | needs("oneOf", "configMapRef", "secretRef")),
+        envFrom=array(
+            record(prefix=TEXT, configMapRef=OBJECT, secretRef=OBJECT)
+            | needs("oneOf", "configMapRef", "secretRef")
+        ),
         volumes=array(OBJECT),
         volumeMounts=array(OBJECT),
     ),

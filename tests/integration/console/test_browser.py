@@ -218,6 +218,18 @@ def test_a_search_finds_records_and_an_endless_one_can_be_stopped(page, running)
     wait_until(lambda: running.console.queries.in_use == 0)
 
 
+def test_a_topics_chart_says_that_it_is_loading(page):
+    held = []
+    page.route(re.compile("/histogram"), lambda route: held.append(route))  # noqa: PLW0108 - it refuses builtins
+    page.goto("/topics/flights")
+    while not held:
+        page.wait_for_timeout(10)
+    assert page.inner_text("#histogram") == "Loading the chart…"
+    held[0].continue_()
+    page.wait_for_selector("#histogram .u-over")
+    assert "Loading" not in page.inner_text("#histogram")
+
+
 def test_dragging_over_the_chart_chooses_a_range(page):
     page.goto("/topics/flights")
     box = page.wait_for_selector("#histogram .u-over").bounding_box()

@@ -46,6 +46,18 @@ SWITCHES = {
             "oidc": {"issuer": "https://kubernetes.default.svc.cluster.local", "serviceAccounts": True}
         }
     },
+    "pod-options": {
+        "pods": {
+            "envFrom": [{"secretRef": {"name": "proxy"}}],
+            "topologySpreadConstraints": [
+                {
+                    "maxSkew": 1,
+                    "topologyKey": "topology.kubernetes.io/zone",
+                    "whenUnsatisfiable": "DoNotSchedule",
+                }
+            ],
+        }
+    },
     "openshift": {"openShift": True},
     "registry": {"registry": {"enabled": True}},
     "gateway": {"gateway": {"enabled": True, "args": ["--allow-origin=https://shop.example.com"]}},

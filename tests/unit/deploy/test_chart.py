@@ -204,6 +204,58 @@ def test_pod_options_reach_every_pod_and_a_workload_can_override_them():
             assert container["image"] == f"example.com/s@{image['digest']}"
 
 
+def test_every_pod_gets_the_variables_of_a_secret_and_is_spread_among_its_own_kind():
+    values = EVERYTHING | SWITCHES["pod-options"]
+    for pod in filter(None, map(pod_of, release(values))):
+        assert pod["spec"]["containers"][0]["envFrom"] == values["pods"]["envFrom"]
+        spread = pod["spec"]["topologySpreadConstraints"]
+        (zones,) = [each for each in spread if each["topologyKey"] == "topology.kubernetes.io/zone"]
+        selector = zones["labelSelector"]["matchLabels"]
+        assert zones["whenUnsatisfiable"] == "DoNotSchedule"
+        assert (
+            "app.kubernetes.io/component" in selector
+            and selector.items() <= pod["metadata"]["labels"].items()
+        )
+
+
+def test_a_spread_over_another_key_keeps_its_selector_and_the_charts_spread():
+    given = {"maxSkew": 2, "topologyKey": "row", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}}
+    before, after = (
+        pod_of(named(release(values), "StatefulSet", f"{NAME}-broker"))["spec"]["topologySpreadConstraints"]
+        for values in ({}, {"brokers": {"pod": {"topologySpreadConstraints": [given]}}})
+    )
+    assert after == [given, *before]
+
+
+def test_claims_get_only_their_own_labels_because_kubernetes_refuses_changes():
+    storage = {"volumes": 2, "labels": {"backup": "true"}}
+    sets = of_kind(release({"commonLabels": {"team": "a"}, "brokers": {"storage": storage}}), "StatefulSet")
+    claims = [claim for each in sets for claim in each["spec"]["volumeClaimTemplates"]]
+    assert {(each["apiVersion"], each["kind"]) for each in claims} == {("v1", "PersistentVolumeClaim")}
+    assert [each["metadata"].get("labels") for each in claims] == [storage["labels"], storage["labels"], None]
+
+
+def test_the_dashboard_takes_annotations():
+    dashboard = {"enabled": True, "annotations": {"grafana_folder": "Shop"}}
+    found = named(release({"monitoring": {"dashboard": dashboard}}), "ConfigMap", f"{NAME}-dashboard")
+    assert found["metadata"]["annotations"] == dashboard["annotations"]
+
+
+@pytest.mark.parametrize(
+    ("tag", "is_flag"), [(20261231120000, False), ("1.10", False), (1234567, True), (0, True), ("1.10", True)]
+)
+def test_a_tag_of_digits_is_used_as_written(tag, is_flag):
+    flags, values = ([f"--set=image.tag={tag}"], {}) if is_flag else ([], {"image": {"tag": tag}})
+    done = helm("template", "shop", CHART, *flags, values=values)
+    assert set(re.findall(r" image: (.+)", done.stdout)) == {f"streamkeep:{tag}"}, done.stderr
+
+
+def test_the_values_of_a_release_without_claim_labels_or_dashboard_annotations_can_be_reused():
+    role, dashboard = {"storage": {"labels": None}}, {"enabled": True, "annotations": None}
+    reused = release({"brokers": role, "coordinators": role, "monitoring": {"dashboard": dashboard}})
+    assert reused == release({"monitoring": {"dashboard": {"enabled": True}}})
+
+
 def test_an_empty_list_of_scrapers_or_proxies_admits_nobody():
     resources = release(EVERYTHING | {"networkPolicy": {"monitoring": [], "ingress": []}})
     rules = [rule for each in of_kind(resources, "NetworkPolicy") for rule in each["spec"]["ingress"]]
@@ -264,14 +316,28 @@ def test_the_consoles_password_goes_to_no_other_registry(args):
     assert pod["containers"][0]["args"][-len(args) :] == args and "password" not in json.dumps(pod)
 
 
-@pytest.mark.parametrize("name", ["secret_access_key", "AWS_ACCESS_KEY_ID", "sas_key", "sse_kms_key_id"])
-def test_a_buckets_key_among_its_options_gets_a_warning(name, tmp_path):
-    values = {"tier": {"enabled": True, "url": "s3://a/b", "options": {name: "hunter2"}}}
+def notes_of(values, tmp_path):
     chart = shutil.copytree(CHART, tmp_path / "chart")
     # `helm template` prints no notes.
     shown = 'notes: {{ include "streamkeep/templates/NOTES.txt" . | toJson }}'
     (chart / "templates" / "shown.yaml").write_text(shown)
     (notes,) = [each["notes"] for each in release(values, chart=chart) if "notes" in each]
+    return notes
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("storageClass", "a"), ("imageRegistry", "b"), ("imagePullSecrets", ["c"])]
+)
+def test_a_global_value_changes_no_volume_or_image_and_gets_a_warning(name, value, tmp_path):
+    values = {"global": {name: value}}
+    assert release(values) == release({})
+    assert re.findall(r"ignores global\.(\w+)", notes_of(values, tmp_path)) == [name]
+
+
+@pytest.mark.parametrize("name", ["secret_access_key", "AWS_ACCESS_KEY_ID", "sas_key", "sse_kms_key_id"])
+def test_a_buckets_key_among_its_options_gets_a_warning(name, tmp_path):
+    values = {"tier": {"enabled": True, "url": "s3://a/b", "options": {name: "hunter2"}}}
+    notes = notes_of(values, tmp_path)
     assert ("keysSecret" in notes) == (name != "sse_kms_key_id") and "hunter2" not in notes
 
 
@@ -368,6 +434,9 @@ def test_the_chart_can_be_a_dependency_twice(tmp_path):
     ("values", "named_in_error"),
     [
         ({"broker": {"count": 4}}, "broker"),
+        *(({"image": {"tag": tag}}, "quote it") for tag in (1.10, 2.0, 2**53 + 1)),
+        ({"pods": {"envFrom": [{"prefix": "A"}]}}, "envFrom"),
+        ({"brokers": {"storage": {"labels": {"app.kubernetes.io/name": "a"}}}}, "storage.labels"),
         ({"brokers": {"replicas": 4}}, "replicas"),
         ({"brokers": {"count": 0}}, "count"),
         ({"brokers": {"count": None}}, "count"),
