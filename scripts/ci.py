@@ -43,19 +43,19 @@ DJANGO_TEST = "tests/connectors/test_django.py"
 STEPS = (
     Step("install", ".ci/install", is_essential=True),
     Step("check", "make check", is_essential=True),
-    Step("fast", f"{PYTEST} -n auto -m 'not slow'", ("install", "check")),
+    Step("quick", f"{PYTEST} -n auto --suite quick", ("install", "check")),
     # `make kubernetes` then finds every layer in the cache.
     Step("image", ".venv/bin/python -m tests.kubernetes.image", ("install", "check"), is_background=True),
     Step("publishing", "make site dist workflows", ("install", "check"), is_background=True),
     # A test in the background can be kept waiting for minutes.
     Step(
         "simulations",
-        f"{PYTEST} -n auto --timeout 1500 -m virtual_time tests/simulated",
-        ("fast",),
+        f"{PYTEST} -n auto --timeout 1500 --suite simulations",
+        ("quick",),
         is_background=True,
     ),
-    Step("processes", f"{PYTEST} -n auto -m 'slow and not virtual_time'", ("fast",)),
-    Step("released", "make released-tests ONLY=quick", ("processes",)),
+    Step("slow", f"{PYTEST} -n auto --suite slow", ("quick",)),
+    Step("released", "make released-tests ONLY=quick", ("slow",)),
     # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
     Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS} {DJANGO_TEST}", ("released",)),
     Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),

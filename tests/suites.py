@@ -29,6 +29,9 @@ SUITES = {
         "unit/deploy",
         # These would take too much of the quick suite's time.
         "unit/cli/dev",
+        "unit/common/server/test_process.py",
+        "unit/coordinator/test_durability.py",
+        "unit/schema_formats/test_checker.py",
         "unit/tables",
     ),
     # CI runs these at the lowest priority, so they must never depend on real time.

@@ -19,6 +19,8 @@ jobs:
         # The run's number gives each night seeds that no earlier night had.
         goal:
           - sim SEEDS=5000 FROM=${{ github.run_number }}0000
+          - connectors
+          - trial NAME=newest-python
           - trial NAME=mutants
           - trial NAME=drills SEED=${{ github.run_number }} PART=1/4
           - trial NAME=drills SEED=${{ github.run_number }} PART=2/4
@@ -31,4 +33,5 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
       - run: make ${{ matrix.goal }}

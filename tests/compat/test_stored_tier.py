@@ -15,7 +15,7 @@ from tests.compat.write_tier import BACKED_UP, COMMITTED_OFFSET, GROUP, LATER, T
 from tests.support.processes.cluster import Cluster
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.process, pytest.mark.slow]
+pytestmark = pytest.mark.process
 
 RELEASES = [archive.parent for archive in Path(__file__).parent.glob("*/tier.tar.xz")]
 

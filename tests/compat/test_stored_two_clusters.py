@@ -7,7 +7,7 @@ import pytest
 from tests.compat.write_data import unpack
 from tests.compat.write_two_clusters import run_day
 
-pytestmark = [pytest.mark.process, pytest.mark.slow]
+pytestmark = pytest.mark.process
 
 RELEASES = [archive.parent for archive in Path(__file__).parent.glob("*/two-clusters.tar.xz")]
 

@@ -9,7 +9,6 @@ import pytest
 from tests.support.source import ROOT
 
 
-@pytest.mark.slow
 @pytest.mark.process
 def test_the_shop_survives_a_short_walk(tmp_path):
     walk = ["--steps", "undelete", "--seed", "2", "--brokers", "1"]

@@ -5,7 +5,7 @@ run in a seeded order, which real loops never promise to keep and real machines 
 neither callbacks nor timers can never go on, and says so. Processes of a simulated cluster share the
 loop; the callbacks of a killed one never run again, those of a paused one wait.
 
-Leans on private parts of `asyncio.BaseEventLoop` that have not changed from Python 3.11 to 3.14.
+Leans on private parts of `asyncio.BaseEventLoop` that have not changed from Python 3.11 to 3.15.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.slow]
+pytestmark = pytest.mark.process
 
 
 class Crash(BaseException):

@@ -50,15 +50,15 @@ def test_the_help_of_every_command_begins_with_its_line_in_the_list(name: str) -
 
 def test_help_loads_nothing_heavy() -> None:
     program = (
-        "import sys; from click.testing import CliRunner; from streamctl.main import cli;"
-        "assert CliRunner().invoke(cli, ['--help']).exit_code == 0;"
+        "import sys; from streamctl.main import cli;"
+        "assert cli.main(['--help'], standalone_mode=False) == 0;"
         "print([name for name in ('grpc', 'google.protobuf', 'rich', 'asyncio', 'streamkeep', 'structlog')"
         " if name in sys.modules])"
     )
     loaded = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     ).stdout
-    assert loaded.strip() == "[]"
+    assert loaded.splitlines()[-1] == "[]"
 
 
 def test_the_version_is_said_where_fingers_look_for_it() -> None:

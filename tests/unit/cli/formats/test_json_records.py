@@ -101,7 +101,7 @@ def test_what_a_line_lacks_is_now_no_key_any_partition_and_no_header() -> None:
             b"{",
             " is not JSON: Expecting property name enclosed in double quotes at column 2; a record is one",
         ),
-        (b"[" * 100_000, " is not JSON: maximum recursion depth exceeded"),
+        (b"[" * 100_000, " while decoding a JSON array"),
         (b'{"value": %s}' % (b"9" * 5_000), " is not JSON: Exceeds the limit"),
         (b'{"value": "\xff"}', " is not UTF-8 at byte 11"),
         (b"[1]", " is a list, not an object"),

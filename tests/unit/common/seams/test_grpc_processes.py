@@ -80,8 +80,10 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 @pytest.mark.process
 def test_a_child_of_a_process_that_used_grpc_runs_and_is_refused_only_grpc() -> None:
     program = """
-import asyncio, os
+import asyncio, os, warnings
 from streamkeep_common.seams.real.network import GrpcNetwork
+
+warnings.filterwarnings("ignore", ".*use of fork", DeprecationWarning)
 
 async def use() -> None:
     asyncio.get_running_loop().slow_callback_duration = 60
