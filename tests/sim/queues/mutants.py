@@ -12,6 +12,8 @@ from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.state import NO_KEY
 from streamkeep_broker.groups.queues.workers import Workers
+from streamkeep_broker.kafka.data_path import share_fetch
+from streamkeep_broker.kafka.data_path.share_acknowledge import ShareAcknowledge
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.group_records_pb2 import QueueSlot
 from tests.sim.mutant import Mutant, look_with
@@ -58,6 +60,20 @@ async def leave_letter_unawaited(*arguments, correct=letters.send_dead_letter, *
 async def trust_every_return(self, slot, job):
     async with asyncio.timeout(self._member.options.max_processing_ms / 1_000):
         await self._handler(job)
+
+
+def merge_each_lease(deliveries, correct=share_fetch.merge_batches):
+    leases, batches = {}, []
+    for each in sorted(deliveries):
+        leases.setdefault(id(each.frame), []).append(each)
+    for lease in leases.values():
+        batch = yield from correct(lease)
+        batches.append(batch)
+    return b"".join(batches)
+
+
+async def confirm_at_once(self):
+    return self._outcomes
 
 
 def _mutant(name, mistake, owner, attribute, broken, *, look=in_queues, first_seed=0):
@@ -126,5 +142,19 @@ MUTANTS = (
         property(lambda self: self.size_bytes),
         look=in_queue_programs,
         first_seed=1,
+    ),
+    _mutant(
+        "share-leases-unmerged",
+        "a share response has one batch for each lease, although leases interleave",
+        share_fetch,
+        "merge_batches",
+        merge_each_lease,
+    ),
+    _mutant(
+        "share-confirmed-early",
+        "a relay confirms acknowledgements before the host has stored them",
+        ShareAcknowledge,
+        "confirm",
+        confirm_at_once,
     ),
 )

@@ -1,7 +1,7 @@
 """One seed: generated workers share a queue while they, and optionally the cluster, fail.
 
-The world `queues` has three brokers under faults. In `queue-programs` the cluster is one healthy broker, and
-only the programs fail, but more often.
+The world `queues` has three brokers under faults, and also a share group. In `queue-programs` the cluster is
+one healthy broker, and only the programs fail, but more often.
 """
 
 import asyncio
@@ -26,6 +26,7 @@ from tests.sim.programs.queue_program import (
     QueueProgram,
     is_expected_end,
 )
+from tests.sim.queues import shares
 from tests.sim.queues.ledger import ABORTED, COMPLETE, Ledger, watching
 from tests.sim.queues.ordeal import CACHE_BYTES, Ordeal, measuring_memory
 from tests.sim.seed_run import Result, run_story, trouble
@@ -50,6 +51,7 @@ REQUIRED = (
     *PROGRAMS_REQUIRED[-8:],
     *("queue host killed", "topic leader killed", "queue host isolated", "power cut", "stopped", "split"),
     *("snapshot written", "queue loaded with unfinished records"),
+    *shares.REQUIRED,
 )
 """Over a hundred seeds none of these may be zero."""
 
@@ -125,7 +127,10 @@ class QueuesWorld:
         definition = {"order": rng.choice((None, "key")), "delay_ms": rng.choice((None, None, 500))}
         self.options = {**definition, "max_failures": None if self.is_transactional else 4}
         self.ledger = Ledger(simulation.note, self._count_letters, **definition)
-        self.cluster = WholeCluster(simulation, brokers=3 if is_faulty else 1)
+        self.cluster = WholeCluster(
+            simulation, brokers=3 if is_faulty else 1, broker_settings=shares.SETTINGS if is_faulty else None
+        )
+        self.shares = shares.Shares(self) if is_faulty else None
         self.workers = [Worker(self, f"worker-{number}") for number in range(1, WORKERS + 1)]
         self.busy, self.surprises, self.is_healed = set(), [], False
         self.restarts = asyncio.Queue()
@@ -144,6 +149,8 @@ class QueuesWorld:
         ]
         async with cluster.client() as self.client:
             await self._prepare()
+            if self.shares:
+                await self.shares.start()
             for worker in self.workers:
                 worker.start()
             restarting, writing = map(asyncio.create_task, (self._restart_killed(), self._write()))
@@ -152,6 +159,8 @@ class QueuesWorld:
             await writing
             info = await self._drain()
             restarting.cancel()
+            if self.shares:
+                await self.shares.finish()
             results = await self._read(OUTPUT) if self.is_transactional else None
             self.ledger.check_end(await self._read(f"{QUEUE}.dead"), results, info)
             for worker in self.workers:
@@ -270,6 +279,12 @@ async def kill_leader(world, rng):
     await _kill(world, rng, world.leader_of(INPUT, 0), "topic leader killed")
 
 
+async def kill_share_host(world, rng):
+    await _kill(
+        world, rng, world.leader_of(OFFSETS_TOPIC, partition_of_group(shares.QUEUE)), "share host killed"
+    )
+
+
 async def isolate_host(world, rng):
     """The workers still reach it, but it can store nothing."""
     if (host := world.leader_of(OFFSETS_TOPIC, partition_of_group(QUEUE))) is not None:
@@ -283,6 +298,7 @@ async def isolate_host(world, rng):
 CLUSTER_FAULTS = {
     kill_host: 5,
     kill_leader: 3,
+    kill_share_host: 2,
     isolate_host: 3,
     faults.kill: 4,
     faults.cut_power: 3,
@@ -296,7 +312,7 @@ CLUSTER_FAULTS = {
 
 async def story(simulation, *, is_faulty):
     world = QueuesWorld(simulation, is_faulty=is_faulty)
-    with watching(world.ledger, QUEUE), measuring_memory(world.ledger):
+    with watching(world.ledger, QUEUE), measuring_memory(world.ledger), shares.reading_logs(world.shares):
         await world.play()
     return Result.of(simulation)
 
