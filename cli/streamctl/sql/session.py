@@ -29,7 +29,14 @@ from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, wi
 from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
-from streamkeep.tables.topic_table import aliases_of, fields_of, quoted, report_unfinished, with_text
+from streamkeep.tables.topic_table import (
+    aliases_of,
+    fields_of,
+    quoted,
+    report_unfinished,
+    with_hints,
+    with_text,
+)
 from streamkeep_common.limits import GIB, MIB
 
 HELD_BYTES = 64 * MIB
@@ -55,6 +62,7 @@ _TYPE_ERROR = re.compile(
     r"(?i:date|time|interval|uuid|int128|decimal|blob|struct|map|slice|\[\])"
 )
 """Matches DuckDB's errors that a column's type may have caused where text would not have."""
+_TEXT_ERROR = re.compile(r"(?s)(Binder|Conversion) Error.*?(VARCHAR|string)")
 _SYSTEM_VIEW_PREFIXES = ("duckdb_", "pg_", "pragma_", "sqlite_")
 _NOTHING_IMPLICIT: dict[str, Any] = {
     "autoinstall_known_extensions": False,
@@ -104,6 +112,8 @@ class Session:
         """The table that each topic's views read at present, in which some columns may be text."""
         self._as_text: Collection[str] = ()
         """The columns that the current statement reads as text, because it fails with their types."""
+        self._needs_hints = False
+        """Whether the current statement fails unless the columns that it names have their hinted types."""
         self._aliases: set[str] = set()
         """The fields' earlier names without which the statement fails. Only these are columns."""
         self._narrow_view: str | None = None
@@ -162,11 +172,35 @@ class Session:
             for statement, has_rows in zip(statements, queries, strict=True):
                 self._statement = without_ending(statement.query)
                 self._use_aliases(set())
-                result = self._start(has_rows=has_rows, as_json=as_json)
+                result = self._start_with_hints(has_rows=has_rows, as_json=as_json)
                 self._warn_of_text()
                 self._warn_of_aliases()
                 if result is not None:
                     yield result
+
+    def _start_with_hints(self, *, has_rows: bool, as_json: bool) -> Result | None:
+        """Start the statement, and again with the hinted types if it cannot compute with text."""
+        self._needs_hints = False
+        try:
+            return self._start(has_rows=has_rows, as_json=as_json)
+        except CommandError as error:
+            self._needs_hints = True
+            if not (_TEXT_ERROR.search(error.message) and any(map(self._hinted, self._in_views.values()))):
+                raise
+        return self._start(has_rows=has_rows, as_json=as_json)
+
+    def _hinted(self, table: TopicTable) -> list[str]:
+        """Return the columns with hints whose text would fail the statement, or be ordered by its letters."""
+        fields = {name: it for name, it in fields_of(table).items() if it.hint}
+        return [
+            name
+            for name, it in fields.items()
+            if (self._needs_hints and re.search(_word(name), self._statement, re.IGNORECASE))
+            or any(
+                TextUses(part.name, is_code=True).is_compared(self._database, self._statement)
+                for part in it.lookalikes
+            )
+        ]
 
     def _start(self, as_text: Collection[str] = (), *, has_rows: bool, as_json: bool) -> Result | None:
         """Run the statement up to its first rows.
@@ -417,7 +451,9 @@ class Session:
             self._narrow_view = None
 
     def _for_statement(self, topic: str, table: TopicTable) -> TopicTable:
-        """Return the table with those columns as text that the current statement reads as text."""
+        """Return the table with the types that the current statement needs."""
+        if names := self._hinted(table):
+            self._tables.append(table := with_hints(table, names, may_be_narrow=True))
         if names := [name for name, it in fields_of(table).items() if it.as_text and name in self._as_text]:
             self._tables.append(table := with_text(table, names))
         self._in_views[topic] = table

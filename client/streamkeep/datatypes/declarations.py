@@ -14,6 +14,8 @@ MAX_DEPTH = 32
 """The deepest nesting of lists, structs and maps in a column type."""
 TYPES_HEADER = "streamkeep.types"
 """The record header in which a writer publishes the types of the value's fields, as declarations."""
+HINTS_HEADER = "streamkeep.type-hints"
+"""Like TYPES_HEADER, for types that Streams has derived. Readers use them only where text would be wrong."""
 SCALARS = (
     *("text", "integer", "double", "float", "boolean", "date", "time", "timestamp", "local_timestamp"),
     *("time_ns", "timestamp_ns", "local_timestamp_ns", "duration", "interval", "uuid", "binary", "json"),
@@ -102,17 +104,24 @@ def declarations_text(columns: Mapping[str, object]) -> str:
     return ",".join(f"{_name(name)}={each}" for name, each in columns.items())
 
 
-def types_header(columns: Mapping[str, ColumnType]) -> tuple[str, bytes]:
+def types_header(columns: Mapping[str, ColumnType], header: str = TYPES_HEADER) -> tuple[str, bytes]:
     """Return the record header that publishes the types of these fields."""
-    return TYPES_HEADER, declarations_text(columns).encode()
+    return header, declarations_text(columns).encode()
 
 
-def published_types(headers: Iterable[tuple[str, bytes | None]]) -> ColumnType | None:
+def published_types(
+    headers: Iterable[tuple[str, bytes | None]], header: str = TYPES_HEADER
+) -> ColumnType | None:
     """Return the struct of the types that a record's headers publish, or None if they publish none."""
     for name, value in headers:
-        if name == TYPES_HEADER and value and len(value) <= _MAX_HEADER_BYTES:
+        if name == header and value and len(value) <= _MAX_HEADER_BYTES:
             return _published(value)
     return None
+
+
+def hinted_types(headers: Iterable[tuple[str, bytes | None]]) -> dict[str, ColumnType]:
+    """Return the type that a record's headers hint at for each field."""
+    return hints.members if (hints := published_types(headers, HINTS_HEADER)) else {}
 
 
 @lru_cache(maxsize=64)

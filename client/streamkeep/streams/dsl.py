@@ -85,7 +85,7 @@ class Stream(Generic[K, V]):
 
     def map(self, function: Callable[[V], W], *, value: Format[W] | None = None) -> Stream[K, W]:
         """Replace each value with the result of `function`. The key, timestamp and headers are unchanged,
-        except that the header `streamkeep.types` keeps only the types of unchanged fields.
+        except that the header `streamkeep.types` gives way to hints about the unchanged fields.
         """
         _check_step(function, "map", GENERATOR)
         return self._then("map", stateless.Map, function, value=codec_of(value))

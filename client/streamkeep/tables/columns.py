@@ -17,15 +17,17 @@ from streamkeep.consumer.records import Headers
 from streamkeep.datatypes.arrow_values import arrow_type
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Origin
 from streamkeep.datatypes.declarations import (
+    JSON,
     MAX_DECIMAL_DIGITS,
     NULL,
     TEXT,
     ColumnType,
+    hinted_types,
     parse_type,
     published_types,
 )
 from streamkeep.datatypes.inference import Shape
-from streamkeep.datatypes.values import encode
+from streamkeep.datatypes.values import decode, encode
 from streamkeep.tables.formats import Formats
 from streamkeep.tables.notices import Lookalike, Notice, completion_notice, lookalikes
 from streamkeep_common.client_log import get_logger
@@ -45,7 +47,7 @@ class Field:
     The type is NULL if the sample had only nulls, and the column is then text. `as_text` is the same field
     as text, if it has a richer type although JSON has its values as strings, arrays or objects.
     `is_stored_text` says that its type was inferred from JSON which `_value` has as text. `notice` is the
-    warning for every read of it.
+    warning for every read of it. `hint` is another type that Streams has derived for it.
     """
 
     name: str
@@ -55,6 +57,7 @@ class Field:
     as_text: Field | None = None
     is_stored_text: bool = False
     notice: Notice | None = None
+    hint: ColumnType | None = None
 
     @property
     def depends_on_sample(self) -> bool:
@@ -85,22 +88,24 @@ class Columns:
         """Return these columns with the named ones as text, in which each value is as JSON has it."""
         return self._with({name: (name in names and it.as_text) or it for name, it in self.fields.items()})
 
-    @property
-    def quoted_decimals(self) -> list[str]:
-        """The columns of decimals that JSON has as strings, and whose scale the sample has decided."""
-        decimals = {name: it for name, it in self.fields.items() if it.type.kind == "decimal"}
-        return [name for name, it in decimals.items() if it.as_text and it.depends_on_sample]
+    def with_json(self, names: Collection[str]) -> Columns:
+        """Return these columns with the named ones as JSON, which holds every value."""
+        return self._with(
+            {**self.fields, **{it: Field(self.fields[it].name, JSON, "declared") for it in names}}
+        )
 
-    def widened(self, texts: Iterable[pa.RecordBatch]) -> Columns:
-        """Return columns in which `quoted_decimals` hold all these texts. They are text if no decimal can."""
-        shapes = {name: Shape(depth=1) for name in self.quoted_decimals}
+    def with_hints(self, names: Collection[str], batches: Iterable[pa.RecordBatch]) -> Columns:
+        """Give the named columns their hinted types, if these can hold all the JSON values in `batches`."""
+        fields, shapes = dict(self.fields), {name: Shape(depth=1) for name in names}
         for name, shape in shapes.items():
-            shape.expect(self.fields[name].type)
-        for batch in texts:
+            shape.expect(fields[name].hint or TEXT)
+        for batch in batches:
             for name, shape in shapes.items():
-                shape.add(batch[name].to_pylist())
-        wide = {name: _field(self.fields[name].name, it, it.column_type()) for name, it in shapes.items()}
-        return self._with({**self.fields, **wide})
+                shape.add(decode(each.encode()) for each in batch[name].to_pylist() if each is not None)
+        for name, shape in shapes.items():
+            if (column_type := shape.column_type()) != TEXT:
+                fields[name] = _field(fields[name].name, shape, column_type)
+        return self._with(fields)
 
     def _with(self, fields: Mapping[str, Field]) -> Columns:
         types = {it.name: fields[it.name].arrow_type if it.name in fields else it.type for it in self.schema}
@@ -126,6 +131,7 @@ class Sample:
         """The shape of the values' whole texts, which may be bare numbers or times."""
         self._has_schemas = False
         self._aliases: dict[str, str] = {}
+        self._hints: dict[str, ColumnType] = {}
         self._untyped_keys: ColumnType | None = None
         """TEXT or BINARY, once the sample has a key without a schema."""
 
@@ -149,8 +155,11 @@ class Sample:
             if column_type.kind == "struct":
                 self._values.expect(column_type)
         has_writer_types = not self._formats.is_basic and id(None) in schemas
-        published = {id(each): each for each in map(published_types, headers if has_writer_types else ())}
+        headers = list(headers) if has_writer_types else []
+        published = {id(each): each for each in map(published_types, headers)}
         self._values.add_objects(objects, filter(None, published.values()))
+        for hints in map(hinted_types, headers):
+            self._hints |= {name: each for name, each in hints.items() if name in self._values.members}
 
     def _add_text(self, value: bytes) -> None:
         if _is_utf8(value):
@@ -212,6 +221,11 @@ class Sample:
             by_name = {
                 name: replace(it, is_stored_text=it.origin == "inferred") for name, it in by_name.items()
             }
+        for name, hint in self._hints.items():
+            field = by_name[name]
+            if hint not in (TEXT, field.type) and field.type.contains("text"):
+                as_text = field.as_text and replace(field.as_text, hint=hint)
+                by_name[name] = replace(field, hint=hint, as_text=as_text)
         renamed = {old: new for old, new in self._aliases.items() if new in by_name and old not in by_name}
         by_name |= {
             name: Field(renamed.get(name, name), it, "declared") for name, it in self._declared.items()

@@ -109,7 +109,6 @@ class TopicTable:
         self._failure: Exception | None = None
         self._held: HeldRecords | None = None
         self._unread_held = 0
-        self._is_widened = False
         self._unreported: set[Decoder] = set()
         with self._connect() as client:
             chosen = self._describe(client, request_timeout_ms, partitions, latest=latest, until=until)
@@ -145,8 +144,7 @@ class TopicTable:
         return self._held is not None and self._held.ranges != self._ranges
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        self._widen_decimals()
-        reader = pa.RecordBatchReader.from_batches(self.schema, self.batches())
+        reader = pa.RecordBatchReader.from_batches(*self._whole())
         return reader.__arrow_c_stream__(requested_schema)
 
     def batches(self, columns: Sequence[str] | None = None) -> Iterator[pa.RecordBatch]:
@@ -160,9 +158,11 @@ class TopicTable:
         return self._scan(schema, None, is_whole=columns is None)
 
     def to_arrow(self) -> pa.Table:
-        """Read the whole table into memory."""
-        self._widen_decimals()
-        return pa.Table.from_batches(self.batches(), self.schema)
+        """Read the whole table into memory. With full types, the decimals that Streams wrote are numbers here
+        and in DataFrames, although `schema` has them as text.
+        """
+        schema, batches = self._whole()
+        return pa.Table.from_batches(batches, schema)
 
     def register(self, connection: DuckDBPyConnection, name: str, *, latest: bool | None = None) -> None:
         """Make the table a temporary view in DuckDB. Queries parse only the fields that they use, and skip
@@ -223,19 +223,20 @@ class TopicTable:
         self._stats.records_sampled += sum(map(len, batches))
         return _filled(new_sample(), batches)
 
-    def _widen_decimals(self) -> None:
-        """Read the quoted decimals once to find their scales, because a stream's schema cannot change."""
-        names = self._columns.quoted_decimals
-        if self._is_widened or not names or self._stats.records_sampled >= _size(self._ranges):
-            return
-        texts = self._columns.with_text(names)
-        decoder = Decoder(texts, pa.schema(map(texts.schema.field, names)), "null", is_whole=False)
-        with self._connect() as client:
-            self._check_same_topic(client)
-            self._columns = self._columns.widened(self._decode(client, self._ranges, decoder))
-        self._is_widened = True
-        for name in sorted({*names} - {*self._columns.quoted_decimals}):
-            self._notify(Notice(f"column {name!r} is read as text, because no decimal holds all its values"))
+    def _whole(self) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
+        """Read for a DataFrame, whose sum of decimals would join their digits if they were text."""
+        names = [name for name, it in self._columns.fields.items() if it.hint and it.hint.contains("decimal")]
+        if not names:
+            return self.schema, self.batches()
+        table = with_hints(self, names)
+
+        def batches() -> Iterator[pa.RecordBatch]:
+            try:
+                yield from table.batches()
+            finally:
+                self._failure = table.failure
+
+        return table.schema, batches()
 
     def _latest_batches(self, schema: pa.Schema, *, is_whole: bool) -> Generator[pa.RecordBatch, None, None]:
         import duckdb
@@ -388,6 +389,31 @@ def with_text(table: TopicTable, names: Collection[str]) -> TopicTable:
     """Return a table of the same records with the named columns as text. The two share their statistics."""
     variant = copy(table)
     variant._columns, variant._failure = table._columns.with_text(names), None
+    return variant
+
+
+def with_hints(table: TopicTable, names: Collection[str], *, may_be_narrow: bool = False) -> TopicTable:
+    """Like `with_text`, for the columns' hinted types. It reads these columns once, to find the scales of
+    their decimals. With `may_be_narrow`, it reads only the records that a narrow table was made for.
+    """
+    probe, variant = copy(table), copy(table)
+    probe._columns, probe._on_error, probe._on_notice = (
+        table._columns.with_json(names),
+        "null",
+        lambda _: None,
+    )
+    probe._stats, probe._unread_held = ScanStats(), 0
+    if may_be_narrow and table._held is not None:
+        probe._ranges = table._held.ranges
+    schema = pa.schema(map(probe.schema.field, names))
+    values = probe._scan(schema, None, is_whole=False, reads_on=table._is_latest and table._may_lose_values)
+    variant._columns, variant._failure = table._columns.with_hints(names, values), None
+    table._count(records_sampled=probe.stats.records_read)
+    for name in names:
+        if (field := variant._columns.fields[name]).hint:
+            table._notify(
+                Notice(f"column {name!r} stays {field.type}, because not all its values fit {field.hint}")
+            )
     return variant
 
 

@@ -41,7 +41,7 @@ def test_decimal_fields_are_published_and_the_value_is_unchanged(result, types):
         test.send("in", "", headers=[("trace", b"1")])
         [record] = test.records("out", value=bytes)
     assert record.value == encode_json(result)
-    assert dict(record.headers) == {"trace": b"1"} | ({"streamkeep.types": types} if types else {})
+    assert dict(record.headers) == {"trace": b"1"} | ({"streamkeep.type-hints": types} if types else {})
 
 
 def test_a_new_decimal_joins_the_types_that_were_kept():
@@ -49,4 +49,6 @@ def test_a_new_decimal_joins_the_types_that_were_kept():
     app.stream("in", value=dict).map(lambda it: it | {"tax": PRICE}).to("out")
     with app.test() as test:
         test.send("in", {"net": "1.00"}, headers=[("streamkeep.types", b"net=decimal(10,2)")])
-        assert test.records("out")[0].headers == (("streamkeep.types", b"net=decimal(10,2),tax=decimal"),)
+        assert test.records("out")[0].headers == (
+            ("streamkeep.type-hints", b"net=decimal(10,2),tax=decimal"),
+        )

@@ -94,6 +94,7 @@ def test_invalid_headers_fail_only_their_record():
 
 PRICES = ("streamkeep.types", b"net=decimal(10,2),gross=decimal(10,2)")
 NET = ("streamkeep.types", b"net=decimal(10,2)")
+HINTS = "streamkeep.type-hints"
 
 
 def headers_of_sale(app):
@@ -107,7 +108,7 @@ def headers_of_sale(app):
 def test_an_unchanged_field_keeps_a_type_that_json_does_not_show(step):
     app = App("a")
     NEW_VALUES[step](app, app.table("in", key=str, value=dict)).to("out")
-    assert headers_of_sale(app) == (TRACE, PRICES)
+    assert headers_of_sale(app) == (TRACE, (HINTS, PRICES[1]))
 
 
 @dataclass
@@ -135,4 +136,4 @@ CHANGES = {
 def test_only_a_changed_field_loses_its_type(change):
     app = App("a")
     CHANGES[change](app.stream("in", key=str, value=dict)).to("out")
-    assert headers_of_sale(app) == (TRACE, NET)
+    assert headers_of_sale(app) == (TRACE, (HINTS, NET[1]))

@@ -6,11 +6,9 @@ import base64
 import io
 import json
 import struct
-from decimal import Decimal
 
 import duckdb
 import fastavro
-import pyarrow as pa
 import pytest
 from google.protobuf import descriptor_pb2
 
@@ -18,7 +16,6 @@ from streamctl.errors import CommandError
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.session import HELD_BYTES, Options, Session
 from streamkeep.serializers.registry import JsonView, RegistrySerializer, serializer
-from streamkeep.tables import TopicTable
 from tests.support.schema_registry import MockRegistry
 from tests.unit.tables.test_sql_session import rows
 from tests.unit.tables.test_topic_table import put
@@ -106,18 +103,6 @@ def test_a_published_decimal_with_more_digits_than_the_sample_is_read_as_text(cl
     with Session(client, [topic], Options(str(tmp_path))) as session:
         assert rows(session, f'select max(v::double) from "{topic}"') == [("9.125",)]
         assert "read v as text" in session.warnings()[0]
-
-
-@pytest.mark.parametrize(("rare", "read"), [("9.125", Decimal("9.125")), ("NaN", "NaN")])
-def test_a_whole_table_holds_the_decimal_that_its_sample_missed(cluster, client, rare, read):
-    values = [b'{"v": "%s"}' % (rare.encode() if each == 13_337 else b"8.80") for each in range(30_000)]
-    put(client, topic := cluster.topic(), values, headers=[[("streamkeep.types", b"v=decimal")]] * 30_000)
-    for load in TopicTable.to_arrow, pa.table:
-        notices = []
-        assert (
-            read in load(TopicTable(client, topic, types="full", on_notice=notices.append))["v"].to_pylist()
-        )
-        assert len(notices) == isinstance(read, str)
 
 
 def test_queries_that_take_times_and_objects_for_text_still_run(session_of):

@@ -1,4 +1,4 @@
-"""Keeps the published column types of the fields that steps have not changed. No I/O."""
+"""Keeps, as hints, the published column types of the fields that steps have not changed. No I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
+from streamkeep.datatypes.declarations import (
+    HINTS_HEADER,
+    TYPES_HEADER,
+    ColumnType,
+    hinted_types,
+    published_types,
+    types_header,
+)
 from streamkeep.streams.engine.columns import Columns, Headers, TypedFields
 from streamkeep.streams.exact import identical
 
@@ -27,7 +34,7 @@ def with_typed_fields(batch: Columns, values: Sequence[Any]) -> Columns:
 
 
 def with_kept_types(batch: Columns) -> Columns:
-    """Make the records publish the types of only those fields that are as they were noted."""
+    """Make the records hint at the types of only those fields that are as they were noted."""
     if batch.headers is None:
         return batch
     typed = batch.typed or [()] * len(batch)
@@ -35,18 +42,18 @@ def with_kept_types(batch: Columns) -> Columns:
 
 
 def _typed_fields(headers: Headers, value: Any) -> TypedFields:
-    if (published := published_types(headers)) is None:
-        return ()
+    published = published_types(headers)
+    types = (published.members if published else {}) | hinted_types(headers)
     return [
         (name, column_type, field)
-        for name, column_type in published.members.items()
+        for name, column_type in types.items()
         if (field := _field(value, name)) is not _MISSING
         and (column_type.kind, type(field)) not in _SHOWN_BY_JSON
     ]
 
 
 def _headers(headers: Headers, typed: TypedFields, value: Any) -> Headers:
-    others = [each for each in headers if each[0] != TYPES_HEADER]
+    others = [each for each in headers if each[0] not in (TYPES_HEADER, HINTS_HEADER)]
     kept = [(name, column_type) for name, column_type, was in typed if _is_same(was, _field(value, name))]
     return [*others, _header(*kept)] if kept else others
 
@@ -69,4 +76,4 @@ def _is_same(was: Any, now: Any) -> bool:
 
 @lru_cache(maxsize=64)
 def _header(*types: tuple[str, ColumnType]) -> tuple[str, bytes]:
-    return types_header(dict(types))
+    return types_header(dict(types), HINTS_HEADER)

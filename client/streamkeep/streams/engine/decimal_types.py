@@ -1,4 +1,4 @@
-"""Publishes which fields of JSON results are decimals, because they are written as strings. No I/O."""
+"""Hints at which fields of JSON results are decimals, because they are written as strings. No I/O."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from streamkeep.datatypes.branches import without_branch
 from streamkeep.datatypes.declarations import (
+    HINTS_HEADER,
     MAX_DEPTH,
     TEXT,
-    TYPES_HEADER,
     ColumnType,
     list_type,
     published_types,
@@ -81,14 +81,21 @@ def _decimal_parts(values: list[Any], depth: int) -> ColumnType | None:
 
 
 def _headers(headers: Headers, found: ColumnType | None) -> Headers:
-    if found is None or (header := _header(published_types(headers), found)) is None:
+    if (
+        found is None
+        or (header := _header(published_types(headers), published_types(headers, HINTS_HEADER), found))
+        is None
+    ):
         return headers
-    return [*(each for each in headers if each[0] != TYPES_HEADER), header]
+    return [*(each for each in headers if each[0] != HINTS_HEADER), header]
 
 
 @lru_cache(maxsize=64)
-def _header(published: ColumnType | None, found: ColumnType) -> tuple[str, bytes] | None:
-    """Return the header with both types, or None if `found` adds nothing. Only published text gives way."""
-    known = {} if published is None else published.members
+def _header(
+    published: ColumnType | None, hinted: ColumnType | None, found: ColumnType
+) -> tuple[str, bytes] | None:
+    """Return the header with all hints, or None if `found` adds nothing. Only text gives way."""
+    hints = hinted.members if hinted else {}
+    known = (published.members if published else {}) | hints
     added = {name: each for name, each in found.members.items() if known.get(name, TEXT) == TEXT}
-    return types_header(known | added) if added else None
+    return types_header(hints | added, HINTS_HEADER) if added else None
