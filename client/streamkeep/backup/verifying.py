@@ -10,7 +10,7 @@ from streamkeep.backup.reports import BackupError, Progress, UnreadableObjectErr
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.bucket_urls import folder_of
 from streamkeep_common.seams.bucket import is_object_name
-from streamkeep_common.seams.real.folder_modes import protect_copy
+from streamkeep_common.seams.real.folder_modes import is_as_private
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 
 
@@ -58,9 +58,6 @@ async def copy_backup(
     """
     backup = await archive.find(name, topics=())
     copy = await _copy_of(backup, destination)
-    details = list(backup.findings)
-    if (folder := folder_of(copy.url)) and not await protect_copy(folder_of(backup.url), folder):
-        details.append(COPY_READABLE(item=folder))
     pieces: list[Piece] = []
     due: list[Piece] = []
 
@@ -81,6 +78,9 @@ async def copy_backup(
     meter = Meter(sum(each.size_bytes for each in due), progress)
     await in_parallel(copy_piece, due)
     await copy.store()
+    details = list(backup.findings)
+    if (folder := folder_of(copy.url)) and not await is_as_private(folder_of(backup.url), folder):
+        details.append(COPY_READABLE(item=folder))
     return Verification(copy.info, len(pieces), [], details)
 
 

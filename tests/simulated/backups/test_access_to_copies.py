@@ -4,7 +4,7 @@ import pytest
 
 from streamkeep import Acl
 from streamkeep.mirror.operations.failback import failback
-from streamkeep_common.seams.real.folder_modes import protect_copy
+from streamkeep_common.seams.real.folder_modes import is_as_private
 from tests.sim.backups.world import with_a_bucket
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
@@ -52,13 +52,13 @@ async def test_a_failover_and_a_failback_name_those_who_gain_access_to_the_saved
 @pytest.mark.parametrize(
     ("folder_mode", "file_mode", "closed"), [(0o755, 0o644, 0), (0o755, 0o640, 0o007), (0o700, 0o644, 0o077)]
 )
-async def test_a_copys_new_folder_is_as_private_as_the_original_and_an_open_one_is_reported(
+async def test_a_copy_that_is_more_open_than_the_original_is_reported_and_keeps_its_mode(
     tmp_path, folder_mode, file_mode, closed
 ):
     original, new, old = (tmp_path / each for each in ("original", "new", "old"))
     original.mkdir()
     old.mkdir()
-    usual = old.stat().st_mode
+    new.mkdir(0o755 & ~closed)
     (original / "object").touch()
     for path, mode in {
         tmp_path: 0o755,
@@ -67,6 +67,6 @@ async def test_a_copys_new_folder_is_as_private_as_the_original_and_an_open_one_
         original / "object": file_mode,
     }.items():
         path.chmod(mode)
-    assert await protect_copy(str(original), str(new))
-    assert new.stat().st_mode == usual & ~closed
-    assert await protect_copy(str(original), str(old)) == (not closed)
+    assert await is_as_private(str(original), str(new))
+    assert await is_as_private(str(original), str(old)) == (not closed)
+    assert old.stat().st_mode & 0o777 == 0o755

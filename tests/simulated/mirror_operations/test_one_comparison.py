@@ -237,6 +237,17 @@ def test_every_verdict_reports_a_difference_that_lasts(seed):
     play(story, seed=seed)
 
 
+def test_a_prefix_rule_of_the_destinations_own_registry_fails_no_drill():
+    async def story(regions):
+        pair = Pair(regions, random.Random(0))
+        await pair.start()
+        await pair.west.admin.add_acls([Acl("User:registry", "read", "topic", SCHEMAS, prefix=True)])
+        await regions.sleep(NOTICED_S)
+        assert not (await pair.verdicts())["drill"]
+
+    play(story, seed=0)
+
+
 def test_the_runbook_explains_every_code():
     runbook = (Path(__file__).parents[3] / "docs/operations/disaster-recovery.md").read_text()
     assert [each for each in codes.KINDS if f"`{each}`" not in runbook] == []

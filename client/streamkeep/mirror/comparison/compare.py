@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from streamkeep import companions
 from streamkeep.durability import durability_of, weakenings
@@ -17,6 +18,7 @@ from streamkeep_common.authorization.terms import (
     ANY_PRINCIPAL,
     CLUSTER,
     GROUP_PREFIX,
+    TOPIC,
     TRANSACTIONAL_ID,
     USER_PREFIX,
 )
@@ -259,7 +261,10 @@ def _of_access(state: LinkState, facts: Facts) -> Iterator[Finding]:
     }
     for each in sorted(theirs.difference(destination.acls)):
         yield (codes.ACL_DIFFERS if each in changes else codes.ACL_NOT_COPIED)(item=each)
-    for each in sorted(ours - theirs):
+    # The destination's registry may have prefix rules of its own, unless the link's file covers them.
+    named = planning.acls_of_link(replace(config, exclude_topics=(SCHEMAS_TOPIC,)), ours)
+    own = {each for each in ours - named - changes if each.prefix and each.resource_type == TOPIC}
+    for each in sorted(ours - theirs - own):
         yield (codes.ACL_DIFFERS if each in changes else codes.ACL_EXTRA)(item=each)
     concerned |= {each.principal for each in destination.acls}
     unrelated = everyone - concerned

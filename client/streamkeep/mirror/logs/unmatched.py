@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import tempfile
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -22,12 +23,13 @@ class Unmatched(NamedTuple):
 
 class UnmatchedKeys:
     """A temporary table, which SQLite moves to a file once it outgrows its cache. It must be closed.
+    Where no temporary directory is writable, it stays in memory.
 
     It holds a salted 64-bit hash of each key. A collision can hide one difference from one comparison.
     """
 
     def __init__(self) -> None:
-        self._database = sqlite3.connect("")
+        self._database = sqlite3.connect("" if _has_temporary_directory() else ":memory:")
         self._database.executescript(
             f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA journal_mode = OFF;"
             "CREATE TABLE keys (hash INTEGER PRIMARY KEY, at, is_in_source, has_value)"
@@ -74,3 +76,11 @@ class UnmatchedKeys:
                 f"the comparison of a compacted topic cannot write its temporary file: {error}",
                 advice="Set TMPDIR to a directory with room for 25 bytes for each key.",
             ) from None
+
+
+def _has_temporary_directory() -> bool:
+    try:
+        tempfile.gettempdir()
+    except FileNotFoundError:
+        return False
+    return True

@@ -1,42 +1,29 @@
-"""Keeps the copy of a backup in a folder from the users of the machine who cannot read the original."""
+"""Finds out whether a backup's copy in a folder is open to users who cannot read the original."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import stat
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 
-async def protect_copy(original: str | None, copy: str) -> bool:
-    """Create the folder `copy`, closed to those who cannot read `original` (None for an object store).
-
-    Returns False if it is open to more users. A folder that exists keeps its mode, on which they may depend.
-    """
-    return os.name != "posix" or await asyncio.to_thread(_protect, original, copy)
+async def is_as_private(original: str | None, copy: str) -> bool:
+    """Return whether `copy` is closed to all who cannot read `original` (None: an object store)."""
+    return os.name != "posix" or await asyncio.to_thread(_is_as_private, original, Path(copy))
 
 
-def _protect(original: str | None, copy: str) -> bool:
+def _is_as_private(original: str | None, copy: Path) -> bool:
     closed = (
         stat.S_IRWXO if original is None else _cannot_enter(Path(original)) | _cannot_read(Path(original))
     )
     try:
-        if closed and original is not None and Path(original).stat().st_gid != _group_of(Path(copy)):
+        if closed and original is not None and Path(original).stat().st_gid != copy.stat().st_gid:
             closed |= stat.S_IRWXG
-        Path(copy).mkdir(0o777 & ~closed, exist_ok=True)
-    except OSError:  # The first write reports what is wrong with the destination.
+        return not closed & ~_cannot_enter(copy)
+    except FileNotFoundError:  # There is nothing to read.
         return True
-    return not closed & ~_cannot_enter(Path(copy))
-
-
-def _group_of(folder: Path) -> int:
-    """Return the group that the folder has, or would get."""
-    if folder.exists():
-        return folder.stat().st_gid
-    with tempfile.TemporaryFile(dir=folder.parent) as probe:
-        return os.fstat(probe.fileno()).st_gid
 
 
 def _cannot_enter(folder: Path) -> int:

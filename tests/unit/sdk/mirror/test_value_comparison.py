@@ -1,7 +1,9 @@
 """Two compacted logs that are read side by side agree exactly if their tables do."""
 
 import random
+import sqlite3
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -57,3 +59,12 @@ def test_a_full_temporary_directory_is_explained():
         unmatched._database.execute("PRAGMA max_page_count = 3")
         with pytest.raises(StreamkeepError, match="TMPDIR"):
             unmatched.add(Unmatched(b"%d" % at, at, is_in_source=True, has_value=True) for at in range(9_000))
+
+
+def test_without_a_writable_directory_the_keys_stay_in_memory(monkeypatch):
+    monkeypatch.setattr("tempfile.gettempdir", Mock(side_effect=FileNotFoundError))
+    monkeypatch.setattr(sqlite3, "connect", connect := Mock(wraps=sqlite3.connect))
+    with closing(UnmatchedKeys()) as unmatched:
+        unmatched.add([Unmatched(b"k", 7, is_in_source=True, has_value=True)])
+        assert unmatched.first_value() == (7, True)
+    connect.assert_called_once_with(":memory:")
