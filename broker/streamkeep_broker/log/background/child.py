@@ -24,7 +24,10 @@ CHECK_BYTES = MIB
 """How many bytes are read or written between checks that the broker is still running."""
 
 FAILED, ENDED = "failed", "ended"
-"""The keys of a task's last message: a failure (with errno and message), or normal completion."""
+"""The keys of a task's last message: a failure (with errno and message), or normal completion.
+
+A child without a task also answers `ENDED`, which shows the broker that it still works.
+"""
 
 
 class Pace:
@@ -81,7 +84,7 @@ def main() -> None:
     while request := broker.receive():
         if (task := json.loads(request)) is not None:
             results = results_of(task, pace)
-        broker.send(json.dumps(next(results)).encode())
+        broker.send(json.dumps(next(results, {ENDED: True})).encode())
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Runs CPU-heavy tasks on logs (compaction, checksum scans and hashing) away from the event loop.
 
-A broker starts a child process for each task, because even one busy thread in its own process delays the
+A broker runs each task in a child process, because even one busy thread in its own process delays the
 event loop by 2 to 40 ms. Tests and the simulator use a worker thread instead. Both implement the `HeavyWork`
 protocol. Tasks and results consist of values that can be serialized as JSON. A task yields a series of
 results, and computes the next one only when the caller asks for it.
