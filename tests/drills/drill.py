@@ -7,7 +7,7 @@ from collections import defaultdict
 
 from streamkeep_local.certificates import LOOPBACK, Authority
 from tests.bench.peers.release import unpack_release
-from tests.drills import oracle, routines, setups
+from tests.drills import archive, oracle, routines, setups
 from tests.drills.ledger import CONFIGURATION, DURABILITY, REGISTRY
 from tests.drills.manual import BACKUP, TIERING
 from tests.drills.mistakes import MIDWAY
@@ -90,9 +90,11 @@ class Drill:
     def leave_work(self):
         """A day that a safeguard finds unfinished: some of its jobs are done, and a transaction is open."""
         self.trade()
-        worker = self.shop.start_application("shipping", once=True, SHIP_EVERY_OTHER="yes")
-        if worker.wait(PATIENCE_S) != 0:
-            raise DrillError(f"shipping stops: {worker.err[-1_000:]}")
+        for name, variable in (("shipping", "SHIP_EVERY_OTHER"), (archive.GROUP, "ARCHIVE_EVERY_OTHER")):
+            if name in self.shop.applications:
+                worker = self.shop.start_application(name, once=True, **{variable: "yes"})
+                if worker.wait(PATIENCE_S) != 0:
+                    raise DrillError(f"{name} stops: {worker.err[-1_000:]}")
         self.shop.till.abandon_a_transaction(self.shop.live)
 
     def mark(self):
@@ -193,6 +195,7 @@ class Drill:
         if with_apply:
             routines.apply_topics(self)
         self._compare_schemas()
+        self._check_the_share_group()
         shop.till.evolve(use=True)
         self.trade()
         operator.catch_up()
@@ -209,6 +212,20 @@ class Drill:
         self.ledger.facts = shop.configuration() | self.ledger.facts
         self._check_the_standby()
         self.log("=== checked")
+
+    def _check_the_share_group(self):
+        """Its configs are set once, as soon as the cluster supports them, and no procedure may lose them."""
+        shop = self.shop
+        if archive.GROUP in shop.applications:
+            answer = self.operator.ask("group", "describe", archive.GROUP)
+            self.expect(answer.code == 0, f"the share group cannot be described: {answer.text}")
+            found = {each["name"]: each["value"] for each in answer.json["configs"]}
+            self.expect(found == archive.CONFIGS, f"the share group's configs are {found}")
+            return
+        with shop.live.connect() as admin:
+            if admin.describe_features().level >= archive.FEATURE_LEVEL:
+                archive.configure(shop.home, shop.live)
+                shop.applications.append(archive.GROUP)
 
     def _check_the_standby(self):
         shop, operator = self.shop, self.operator
@@ -252,6 +269,8 @@ class Drill:
         yield from oracle.statements(self.ledger, results)
         yield from oracle.contents(self.ledger, results)
         yield from oracle.effects(self.ledger, results, self.shop.till.day)
+        if archive.GROUP in self.shop.applications:
+            yield from oracle.archived(self.ledger, results)
 
     def _configure(self, found, *, with_retention):
         """Set the ledger's configuration again. Restored records stay until retention returns."""

@@ -91,9 +91,11 @@ class Ledger:
                 self.entries[each.id] = mark.entries[each.id]
             elif each.fate is not Fate.ABORTED:
                 self.change([each], fate=Fate.DOUBTFUL, lingers=topic is not None)
-        if topic in (None, "orders"):
-            self.repeats += handled - mark.handled
-            self.owed |= {case: times + 1 for case, times in handled.items() if not mark.begun[case]}
+        handled = Counter(
+            {it: times for it, times in handled.items() if topic in (None, self.entries[it[1]].topic)}
+        )
+        self.repeats += handled - mark.handled
+        self.owed |= {case: times + 1 for case, times in handled.items() if not mark.begun[case]}
         self.roll_back_facts(mark, topic)
 
     def roll_back_facts(self, mark, topic=None):

@@ -11,7 +11,6 @@ from streamkeep import StreamkeepError
 from tests.drills.ledger import DURABILITY
 from tests.drills.manual import DISASTER, advice_in
 from tests.drills.programs import PATIENCE_S, STREAMCTL, DrillError, wait_for
-from tests.drills.shop import APPLICATIONS
 from tests.drills.sites import number_of
 from tests.drills.viewer import PASSWORD
 
@@ -224,7 +223,7 @@ class Operator:
     def catch_up(self):
         """Run the applications to the end of their input, and do what their errors advise."""
         self.shop.stop_clients()
-        names, followed = list(APPLICATIONS), []
+        names, followed = list(self.shop.applications), []
         while names:
             started = {name: self.shop.start_application(name, once=True) for name in names}
             for name, program in started.items():

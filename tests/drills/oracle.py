@@ -10,6 +10,8 @@ from tests.drills.ledger import ANYTHING, DURABILITY, Fate
 from tests.drills.setups import DEAD_LETTERS, SCHEMAS, STATE
 
 COMPACTED = "customers"
+ARCHIVED = ("orders", "invoices")
+"""The topics of the share group."""
 CONTENT = ("topic", "key", "value", "timestamp_ms", "headers")
 LISTED = ("acl", "quota", "version")
 """The kinds of fact of which none may appear that the ledger lacks."""
@@ -236,6 +238,21 @@ def effects(ledger, results, billed_before_day):
                 wrong[f"{name} has {'skipped' if found < least else 'repeated'}"].append(order.id)
     for complaint, ids in wrong.items():
         yield f"{complaint} {_some(ledger, ids)}"
+
+
+def archived(ledger, results):
+    """The share group accepts each committed record of its topics once, or as often as was allowed."""
+    wrong = defaultdict(list)
+    for entry in (each for topic in ARCHIVED for each in ledger.of(topic)):
+        case = ("archiving", entry.id)
+        if results.begun[case] < (entry.fate is Fate.KEPT) * ledger.owed.get(case, 1):
+            wrong[entry.topic, "skipped"].append(entry.id)
+        elif results.stored[case] > 1 + ledger.repeats[case]:
+            wrong[entry.topic, "repeated"].append(entry.id)
+        elif results.begun[case] and entry.fate is Fate.ABORTED:
+            wrong[entry.topic, "read, although they were aborted,"].append(entry.id)
+    for (topic, complaint), ids in wrong.items():
+        yield f"{topic}: the share group has {complaint} {_some(ledger, ids)}"
 
 
 def facts(ledger, found, told, kinds):

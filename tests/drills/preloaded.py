@@ -34,6 +34,7 @@ MODULES = (
     "rich.table",
     "sqlalchemy.dialects.sqlite",
     "tests.drills.workers",
+    "tests.drills.archive",
     "tests.drills.programs",
 )
 

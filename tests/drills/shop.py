@@ -37,6 +37,7 @@ ACCESS = (
     "User:shop --role connect",
     "User:shop --role writer --transactional-id till " + " ".join(f"--topic {each}" for each in TOPICS),
     "User:shop --role reader --topic orders --topic invoices --topic customers --group billing",
+    "User:shop --operation read --group archiving",
     "User:shop --role worker --topic shipping.dead --group shipping",
     "User:shop --operation create,write --topic counts --topic statements",
     "User:shop --operation all --group tally",
@@ -52,6 +53,7 @@ APPLICATIONS = {
     "sink": (STREAMCTL, ["connect", "run", "sink.toml"], ["--once"]),
     "shipping": ("tests.drills.workers:ship", [], ["--once"]),
     "billing": ("tests.drills.workers:bill", [], ["--once"]),
+    "archiving": ("tests.drills.archive:archive", [], ["--once"]),
 }
 """Each one's entry and arguments, and those that make it exit when it has caught up."""
 SINK = """name = "rows"
@@ -82,6 +84,8 @@ class Shop:
         self._registry_address = reserve_address()
         self._registry_url = f"http://{self._registry_address}"
         self.till = Till(home, self.ledger, Registry(self._registry_url), rng)
+        self.applications = [each for each in APPLICATIONS if each != "archiving"]
+        """The share consumer is added when the cluster's feature level allows it."""
         self.clients = {}
         """The applications that run until they are stopped, if any."""
         self._registry = None
@@ -128,7 +132,7 @@ class Shop:
     def run_clients(self):
         """Start the applications that do not run, as a service manager would."""
         self.start_registry()
-        for name in APPLICATIONS:
+        for name in self.applications:
             if name not in self.clients or not self.clients[name].is_running:
                 self.clients[name] = self.start_application(name, once=False)
 

@@ -165,6 +165,21 @@ def test_a_changed_setting_must_be_reported_with_its_name_and_topic(told, is_exc
     assert (not list(oracle.facts(ledger, found, [told], ["setting"]))) == is_excused
 
 
+def test_the_share_group_repeats_exactly_the_work_of_the_topic_that_was_rolled_back():
+    ledger = Ledger()
+    write(ledger, "orders"), write(ledger, "invoices"), write(ledger, "invoices", fate=Fate.ABORTED)
+
+    def differences(*ids):
+        handled = Counter(("archiving", each) for each in ids)
+        return "".join(oracle.archived(ledger, results(begun=handled, stored=handled)))
+
+    ledger.roll_back(ledger.mark(NOTHING), Counter([("archiving", 1), ("archiving", 2)]), "invoices")
+    assert differences(1, 2, 2) == ""
+    assert "invoices: the share group has skipped" in differences(1, 2)
+    assert "orders: the share group has repeated" in differences(1, 1, 2, 2)
+    assert "aborted" in differences(1, 2, 2, 3)
+
+
 def test_rows_and_dead_letters_have_the_contents_of_their_orders():
     order = write(ledger := Ledger(), "orders", day=3, customer=2)
     letter = order._replace(headers=[*order.headers, ("error.cause", b"rejected")])

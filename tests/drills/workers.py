@@ -41,7 +41,7 @@ SCHEMAS = {
 }
 
 
-def _note(application, event, order_id):
+def note(application, event, order_id):
     with open(os.environ["EFFECTS"], "a") as file:
         file.write(f"{event} {application} {order_id}\n")
 
@@ -50,12 +50,12 @@ def _ship(job):
     order_id = job.value["id"]
     if order_id % 5 == 0 and job.delivery_count == 1:
         raise ConnectionError("the carrier does not answer")
-    _note("shipping", "begun", order_id)
+    note("shipping", "begun", order_id)
     if is_rejected(order_id):
         job.reject("no such address")
     else:
         job.ack()
-    _note("shipping", "stored", order_id)
+    note("shipping", "stored", order_id)
 
 
 def ship():
@@ -110,9 +110,9 @@ def _bill(consumer, before_day):
         if int(headers["day"]) >= before_day:
             lagging.add(message.partition())
         if message.partition() not in lagging:
-            _note("billing", "begun", int(headers["entry"]))
+            note("billing", "begun", int(headers["entry"]))
             wait_for(partial(_commit, consumer, message), "the group's host")
-            _note("billing", "stored", int(headers["entry"]))
+            note("billing", "stored", int(headers["entry"]))
 
 
 def _commit(consumer, message):
