@@ -161,7 +161,7 @@ class GroupOffsetHandlers(Handlers):
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 check_principal(self.broker, call, name, sender)
                 if shard.store.existing_or_empty(name).kind is GroupKind.SHARE:
-                    raise UnknownGroupError(f"{name} is a share group, not a consumer group")
+                    return _fail_all(offsets, ErrorCode.GROUP_ID_NOT_FOUND)
                 has_member_epoch = sender.member_id in shard.store.existing_or_empty(name).members
                 if has_member_epoch and call.version < 9:
                     raise UnsupportedFeatureError("a commit with a member epoch needs OffsetCommit version 9")
