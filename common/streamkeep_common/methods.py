@@ -7,6 +7,7 @@ from streamkeep_proto.v1 import authentication_pb2 as authentication
 from streamkeep_proto.v1 import authorization_pb2 as access
 from streamkeep_proto.v1 import broker_pb2 as broker
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
+from streamkeep_proto.v1 import group_configs_pb2  # noqa: F401 - gRPC reflection needs its descriptor
 from streamkeep_proto.v1 import groups_pb2 as groups
 from streamkeep_proto.v1 import mirroring_pb2 as mirroring
 from streamkeep_proto.v1 import queues_pb2 as queues
@@ -26,6 +27,7 @@ SESSION_SERVICE = "streamkeep.v1.SessionService"
 RAFT_SERVICE = "streamkeep.v1.RaftService"
 QUORUM_SERVICE = "streamkeep.v1.QuorumService"
 GROUP_SERVICE = "streamkeep.v1.GroupService"
+GROUP_CONFIG_SERVICE = "streamkeep.v1.GroupConfigService"
 QUEUE_SERVICE = "streamkeep.v1.QueueService"
 TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
 RESTORE_POINT_SERVICE = "streamkeep.v1.RestorePointService"
@@ -213,13 +215,17 @@ DESCRIBE_GROUPS = UnaryMethod(
 DELETE_GROUPS = UnaryMethod(
     f"/{GROUP_SERVICE}/DeleteGroups", groups.DeleteGroupsRequest, groups.DeleteGroupsResponse
 )
+
+# --- GroupConfigService ---
 DESCRIBE_GROUP_CONFIGS = UnaryMethod(
-    f"/{GROUP_SERVICE}/DescribeGroupConfigs",
+    f"/{GROUP_CONFIG_SERVICE}/DescribeGroupConfigs",
     groups.DescribeGroupConfigsRequest,
     groups.DescribeGroupConfigsResponse,
 )
 ALTER_GROUP_CONFIGS = UnaryMethod(
-    f"/{GROUP_SERVICE}/AlterGroupConfigs", groups.AlterGroupConfigsRequest, groups.AlterGroupConfigsResponse
+    f"/{GROUP_CONFIG_SERVICE}/AlterGroupConfigs",
+    groups.AlterGroupConfigsRequest,
+    groups.AlterGroupConfigsResponse,
 )
 
 # --- QueueService ---

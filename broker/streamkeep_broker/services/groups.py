@@ -1,4 +1,4 @@
-"""GroupService: the RPCs for member sessions, offsets and group administration.
+"""GroupService and GroupConfigService: the RPCs for member sessions, offsets and group administration.
 
 They are a thin layer over the group host (`GroupHost`). Before responding, the broker waits for
 replication and confirms that it still coordinates the group.
@@ -72,8 +72,6 @@ class GroupsService:
                 methods.LIST_GROUPS: self.list_groups,
                 methods.DESCRIBE_GROUPS: self.describe_groups,
                 methods.DELETE_GROUPS: self.delete_groups,
-                methods.DESCRIBE_GROUP_CONFIGS: self.describe_configs,
-                methods.ALTER_GROUP_CONFIGS: self.alter_configs,
             },
             streams={methods.MEMBER_SESSION: self.member_session},
         )
@@ -226,6 +224,16 @@ class GroupsService:
         return self._host.find(name).store.existing_or_empty(name).kind is GroupKind.SHARE
 
     # --- configs ---
+
+    def config_service(self) -> Service:
+        return Service(
+            name=methods.GROUP_CONFIG_SERVICE,
+            unary={
+                methods.DESCRIBE_GROUP_CONFIGS: self.describe_configs,
+                methods.ALTER_GROUP_CONFIGS: self.alter_configs,
+            },
+            streams={},
+        )
 
     async def describe_configs(
         self, request: DescribeGroupConfigsRequest, _call: CallInfo

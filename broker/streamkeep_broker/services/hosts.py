@@ -98,6 +98,7 @@ class Hosts:
         self._local_handlers: dict[UnaryMethod[Any, Any], UnaryHandler] = {
             LIST_OFFSETS: self._offsets.list_offsets,
             **self.group_service.service().unary,
+            **self.group_service.config_service().unary,
             **self.queue_service.unary,
             **self.restore_point_service.unary,
             **self.transaction_service.unary,

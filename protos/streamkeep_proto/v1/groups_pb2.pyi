@@ -1636,7 +1636,7 @@ Global___GroupOutcome: _TypeAlias = GroupOutcome  # noqa: Y015
 
 @_typing.final
 class DescribeGroupConfigsRequest(_message.Message):
-    """---- configs ----
+    """---- configs, which group_configs.proto serves ----
 
     The group whose configs to return.
     """

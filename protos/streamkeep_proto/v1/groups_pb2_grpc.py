@@ -70,16 +70,6 @@ class GroupServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
                 _registered_method=True)
-        self.DescribeGroupConfigs = channel.unary_unary(
-                '/streamkeep.v1.GroupService/DescribeGroupConfigs',
-                request_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsRequest.SerializeToString,
-                response_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsResponse.FromString,
-                _registered_method=True)
-        self.AlterGroupConfigs = channel.unary_unary(
-                '/streamkeep.v1.GroupService/AlterGroupConfigs',
-                request_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsRequest.SerializeToString,
-                response_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsResponse.FromString,
-                _registered_method=True)
 
 
 class GroupServiceServicer:
@@ -137,20 +127,6 @@ class GroupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def DescribeGroupConfigs(self, request, context):
-        """Returns the configs that are set for a group name, whether or not the group exists.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def AlterGroupConfigs(self, request, context):
-        """Changes those configs, all or none. Requires feature level 18.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_GroupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -188,16 +164,6 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.DeleteGroups,
                     request_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.SerializeToString,
-            ),
-            'DescribeGroupConfigs': grpc.unary_unary_rpc_method_handler(
-                    servicer.DescribeGroupConfigs,
-                    request_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsRequest.FromString,
-                    response_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsResponse.SerializeToString,
-            ),
-            'AlterGroupConfigs': grpc.unary_unary_rpc_method_handler(
-                    servicer.AlterGroupConfigs,
-                    request_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsRequest.FromString,
-                    response_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -390,60 +356,6 @@ class GroupService:
             '/streamkeep.v1.GroupService/DeleteGroups',
             streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def DescribeGroupConfigs(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/streamkeep.v1.GroupService/DescribeGroupConfigs',
-            streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsRequest.SerializeToString,
-            streamkeep__proto_dot_v1_dot_groups__pb2.DescribeGroupConfigsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def AlterGroupConfigs(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/streamkeep.v1.GroupService/AlterGroupConfigs',
-            streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsRequest.SerializeToString,
-            streamkeep__proto_dot_v1_dot_groups__pb2.AlterGroupConfigsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -97,10 +97,6 @@ class GroupServiceStub:
     """Returns the members and assignments of groups, including what a rebalance is waiting for."""
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
     """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
-    DescribeGroupConfigs: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupConfigsRequest, _groups_pb2.DescribeGroupConfigsResponse]
-    """Returns the configs that are set for a group name, whether or not the group exists."""
-    AlterGroupConfigs: _grpc.UnaryUnaryMultiCallable[_groups_pb2.AlterGroupConfigsRequest, _groups_pb2.AlterGroupConfigsResponse]
-    """Changes those configs, all or none. Requires feature level 18."""
 
 @_typing.type_check_only
 class GroupServiceAsyncStub(GroupServiceStub):
@@ -125,10 +121,6 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """Returns the members and assignments of groups, including what a rebalance is waiting for."""
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
     """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
-    DescribeGroupConfigs: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupConfigsRequest, _groups_pb2.DescribeGroupConfigsResponse]  # type: ignore[assignment]
-    """Returns the configs that are set for a group name, whether or not the group exists."""
-    AlterGroupConfigs: _aio.UnaryUnaryMultiCallable[_groups_pb2.AlterGroupConfigsRequest, _groups_pb2.AlterGroupConfigsResponse]  # type: ignore[assignment]
-    """Changes those configs, all or none. Requires feature level 18."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the groups that it hosts."""
@@ -192,21 +184,5 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteGroupsResponse, _abc.Awaitable[_groups_pb2.DeleteGroupsResponse]]:
         """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
-
-    @_abc_1.abstractmethod
-    def DescribeGroupConfigs(
-        self,
-        request: _groups_pb2.DescribeGroupConfigsRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.DescribeGroupConfigsResponse, _abc.Awaitable[_groups_pb2.DescribeGroupConfigsResponse]]:
-        """Returns the configs that are set for a group name, whether or not the group exists."""
-
-    @_abc_1.abstractmethod
-    def AlterGroupConfigs(
-        self,
-        request: _groups_pb2.AlterGroupConfigsRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_groups_pb2.AlterGroupConfigsResponse, _abc.Awaitable[_groups_pb2.AlterGroupConfigsResponse]]:
-        """Changes those configs, all or none. Requires feature level 18."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
