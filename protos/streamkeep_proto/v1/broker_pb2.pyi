@@ -491,6 +491,7 @@ class FetchStart(_message.Message):
     RACK_FIELD_NUMBER: _builtins.int
     FROM_FOLLOWER_FIELD_NUMBER: _builtins.int
     ISOLATION_FIELD_NUMBER: _builtins.int
+    MAX_UNCONVERTED_RECORDS_FIELD_NUMBER: _builtins.int
     subscription: _builtins.int
     """Identifies the subscription in responses. The client chooses it and never reuses it on a stream."""
     topic_id: _builtins.bytes
@@ -513,6 +514,10 @@ class FetchStart(_message.Message):
     """The leader redirected the consumer here, so the broker should serve it even as a follower (KIP-392)."""
     isolation: Global___IsolationLevel.ValueType
     """Determines whether the fetch stops at the high watermark or at the last stable offset."""
+    max_unconverted_records: _builtins.int
+    """Batches of Kafka's rows with at most this many records may be sent as they are stored. Brokers set this for share
+    groups, whose consumers read rows.
+    """
     def __init__(
         self,
         *,
@@ -526,10 +531,11 @@ class FetchStart(_message.Message):
         rack: _builtins.str = ...,
         from_follower: _builtins.bool = ...,
         isolation: Global___IsolationLevel.ValueType = ...,
+        max_unconverted_records: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "from_follower", b"from_follower", "isolation", b"isolation", "last_read_epoch", b"last_read_epoch", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "rack", b"rack", "subscription", b"subscription", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "from_follower", b"from_follower", "isolation", b"isolation", "last_read_epoch", b"last_read_epoch", "leader_epoch", b"leader_epoch", "max_unconverted_records", b"max_unconverted_records", "offset", b"offset", "partition", b"partition", "rack", b"rack", "subscription", b"subscription", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

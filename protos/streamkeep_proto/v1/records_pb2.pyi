@@ -7,7 +7,7 @@ response carries a slice of that file; nothing is re-encoded between producer an
 TWO KINDS OF PAYLOAD. A batch holds columns (a Records message), or the rows of a Kafka producer: what
 follows the 61-byte header of its Kafka batch (message format 2), unchanged. Rows are only in logs, in
 buckets and between brokers. Fetch sends such a batch as columns, with layout version 1 and new checksums,
-so a client of this protocol never meets rows, and may not produce them.
+so a client of this protocol meets rows only if its FetchStart asks for them, and may not produce them.
 
 COMPATIBILITY. A field's number, type, unit and meaning never change, and a removed number is
 reserved. New fields may be added only where a reader that skips them still does the right thing.

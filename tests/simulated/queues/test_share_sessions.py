@@ -6,14 +6,17 @@ from itertools import count
 import pytest
 
 from streamkeep import Producer, Quota
+from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.shares.calls import host_of
 from streamkeep_broker.kafka.relay import sessions
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_broker.kafka.wire.records import PRODUCE
 from streamkeep_broker.kafka.wire.share_records import ForgottenShareTopic
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.records import Codec
 from tests.sim.groups.story import few_offsets_partitions
-from tests.support.kafka.batches import split_batches
+from tests.support.kafka.batches import kafka_batch, produce_request, split_batches
 from tests.support.kafka.share_session import (
     ACCEPT,
     GAP,
@@ -298,4 +301,57 @@ def test_an_idle_session_leaves_its_queue_and_returns():
         await group.send(1)
         assert counts(await session.poll()) == [(0, 1)]
 
+    with_group(story)
+
+
+def test_a_kafka_producers_batches_arrive_whole_or_in_parts_with_any_codec():
+    async def story(group):
+        session = group.session()
+        for codec in Codec:
+            for number, parts in ((4, [4]), (4, [1, 3]), (300, [100, 200]), (600, [600])):
+                values = [b"%20d" % each for each in range(number)]
+                await session.client.call(PRODUCE, produce_request("t", kafka_batch(values, codec=codec)), 9)
+                assert [each.value for part in parts for each in await session.take(part)] == values
+
+    with_group(story)
+
+
+def test_nothing_is_confirmed_while_the_queue_has_no_host_and_the_broker_says_why(caplog):
+    async def story(group):
+        host, other, third = group.host_and_others()
+        await group.send(1)
+        held = await (session := group.session(other)).take(1)
+        for victim in (group.world.coordinators[1], group.world.brokers[host], group.world.brokers[third]):
+            victim.kill()
+        assert errors_of(await session.fetch()) == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        assert await session.settle(held, RENEW) == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+
+    with_group(story, brokers=3)
+    assert f"share group g gets no records: cannot use queue {QUEUE}" in caplog.text
+
+
+def test_a_session_ends_when_a_truncation_takes_records_that_it_holds():
+    async def story(group):
+        await group.send(2)
+        held = await (session := group.session()).take(2)
+        queue = group.world.broker._services.hosts.groups.find(QUEUE).queues.find(QUEUE)
+        group.world.brokers[1].machine.process.call(lambda: queue.truncated(0, Cursor(1)))
+        assert await session.settle(held[1:], ACCEPT)
+        assert errors_of(await session.fetch()) == {ErrorCode.SHARE_SESSION_NOT_FOUND}
+        assert counts(await session.take(1)) == [(0, 2)]
+
+    with_group(story)
+
+
+def test_at_the_limit_of_relays_only_further_topics_are_refused(monkeypatch):
+    async def story(group):
+        await group.admin.create_topic("u", partitions=1)
+        await group.subscribe("t", "u")
+        for topic in "tu":
+            await group.send(1, topic=topic)
+        held = await (session := group.session()).take(1)
+        assert errors_of(await session.fetch()) == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        assert not await session.settle(held, ACCEPT)
+
+    monkeypatch.setattr(sessions, "MAX_RELAYS", 1)
     with_group(story)

@@ -33,6 +33,7 @@ from streamkeep_common.records import (
 )
 from streamkeep_common.records.codecs import decompress
 from streamkeep_common.records.compacted import Stamp, compacted_frame
+from streamkeep_common.records.frame import has_rows
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 
 T = TypeVar("T")
@@ -150,6 +151,10 @@ class Frame:
         if self._codec is not Codec.NONE and self._count:
             with suppress(InvalidBatchError):  # Whoever decodes the records reports this.
                 payload = self._data[FRAME_HEADER_BYTES:]
+                if has_rows(self._data):
+                    from streamkeep_common.records.row_payload import decompress_rows  # lazy, to save memory
+
+                    return FRAME_HEADER_BYTES + len(decompress_rows(self._codec, payload))
                 return FRAME_HEADER_BYTES + len(decompress(self._codec, payload, max_bytes=MAX_RECORDS_BYTES))
         return self.size_bytes
 

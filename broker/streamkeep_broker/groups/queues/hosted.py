@@ -92,7 +92,9 @@ class HostedQueue:
         self.state = journal.state
         self.dispatcher = Dispatcher(self.definition, self.state, name=group.name)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
-        self.reader = TopicReader(self, environment, cache, self._tasks)
+        self.reader = TopicReader(
+            self, environment, cache, self._tasks, keeps_rows=bool(self.definition.share_group)
+        )
         self._store = store
         self._membership = membership
         self._environment = environment

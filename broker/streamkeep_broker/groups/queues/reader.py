@@ -52,6 +52,11 @@ MIN_READ_AHEAD_BYTES = 32 * KIB
 REFETCH_BYTES = 512 * KIB
 MAX_REFETCHES = 8
 """How many partitions of a queue fetch uncached batches at once, so that these do not evict each other."""
+MAX_UNCONVERTED_RECORDS = 500
+"""A share group's queue takes batches of Kafka's rows up to this size as they are, to pass them on whole.
+
+Larger ones exceed the clients' default `max.poll.records`. They must be split, so their leaders convert them.
+"""
 RETRY_S = 0.05
 DEAD_S = 3.0
 """A leader sends a heartbeat twice a second, so a stream that is silent for this long is broken."""
@@ -125,7 +130,9 @@ class _Link(FetchStream[tuple[Source, int]]):
         self.broker_id = broker_id
         self._handle = handle
 
-    def start(self, source: Source, position: Cursor, credit_bytes: int, leader_epoch: int) -> _Subscription:
+    def start(
+        self, source: Source, position: Cursor, credit_bytes: int, leader_epoch: int, *, keeps_rows: bool
+    ) -> _Subscription:
         number = self.add((source, position.offset))
         self.request().start.add(
             subscription=number,
@@ -136,6 +143,7 @@ class _Link(FetchStream[tuple[Source, int]]):
             last_read_epoch=position.leader_epoch,
             credit_bytes=credit_bytes,
             isolation=READ_COMMITTED,
+            max_unconverted_records=MAX_UNCONVERTED_RECORDS if keeps_rows else 0,
         )
         return _Subscription(self, number)
 
@@ -151,7 +159,13 @@ class TopicReader:
     """Fetches and caches the records of one queue from the partition leaders. Its tasks run in `tasks`."""
 
     def __init__(
-        self, listener: Listener, environment: GroupEnvironment, cache: FrameCache, tasks: BackgroundTasks
+        self,
+        listener: Listener,
+        environment: GroupEnvironment,
+        cache: FrameCache,
+        tasks: BackgroundTasks,
+        *,
+        keeps_rows: bool = False,
     ) -> None:
         self.sources: dict[int, Source] = {}
         self.reads_ahead = False
@@ -159,6 +173,7 @@ class TopicReader:
 
         If false, as for a queue without members, only each partition's next batch is fetched.
         """
+        self._keeps_rows = keeps_rows
         self._listener = listener
         self._environment = environment
         self._cache = cache
@@ -250,7 +265,9 @@ class TopicReader:
         if broker_id not in self._links:
             self._links[broker_id] = _Link(broker_id, self._environment.clock, self._handle)
             self._tasks.spawn(partial(self._run_link, self._links[broker_id]))
-        return self._links[broker_id].start(source, position, credit_bytes, leader_epoch)
+        return self._links[broker_id].start(
+            source, position, credit_bytes, leader_epoch, keeps_rows=self._keeps_rows
+        )
 
     def _unsubscribe(self, source: Source) -> None:
         for each in (source.subscription, source.refetch):

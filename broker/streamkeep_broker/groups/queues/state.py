@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import dataclass, fields, replace
 from heapq import heappush
 from itertools import accumulate, groupby
 from operator import add, sub
@@ -326,7 +326,7 @@ def encode(
         zip(*rows, strict=True) if rows else [()] * len(Range._fields)
     )
     change = QueueChange(
-        **asdict(header),
+        **{name: getattr(header, name) for name in Header.__slots__},
         partitions=partitions,
         start_deltas=_deltas(starts),
         lengths=list(map(sub, ends, starts)),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
@@ -41,6 +41,19 @@ def unavailable(problem: str) -> Failure:
     return Failure(ErrorCode.NOT_LEADER_OR_FOLLOWER, problem)
 
 
+class _Awaited(NamedTuple):
+    """One partition's acknowledgements, which are in the settlement with this number."""
+
+    link: RelayLink
+    number: int
+    is_renewal: bool
+
+    @property
+    def is_confirmed(self) -> bool:
+        """A renewal is not stored, but holds only while the host keeps the relay's leases."""
+        return self.link.relay.stored >= self.number and (not self.is_renewal or self.link.may_deliver)
+
+
 class ShareAcknowledge:
     """The acknowledgements of one request."""
 
@@ -49,8 +62,7 @@ class ShareAcknowledge:
         self._call = call
         self._session = session
         self._outcomes: Outcomes = {}
-        self._awaited: dict[tuple[bytes, int], tuple[RelayLink, int]] = {}
-        """For each partition, the number of the settlement that has its acknowledgements."""
+        self._awaited: dict[tuple[bytes, int], _Awaited] = {}
 
     def apply(self, request: ShareFetchRequest | ShareAcknowledgeRequest) -> None:
         batches: dict[bytes, dict[int, list[AcknowledgementBatch]]] = {}
@@ -83,19 +95,17 @@ class ShareAcknowledge:
             return Failure(error.code, error.message)
         link.wake()
         link.used_s = self._broker.clock.monotonic()
-        self._awaited[topic.topic_id, partition] = link, link.relay.decided
+        self._awaited[topic.topic_id, partition] = _Awaited(link, link.relay.decided, is_renewal)
         return SUCCESS
 
     async def confirm(self) -> Outcomes:
         """Return the outcome for each partition that the request names, once the hosts have stored it."""
         await self._session.wait_until(
-            lambda: all(
-                link.has_ended or link.relay.stored >= number for link, number in self._awaited.values()
-            ),
+            lambda: all(each.link.has_ended or each.is_confirmed for each in self._awaited.values()),
             self._broker.clock.monotonic() + STORE_TIMEOUT_S,
         )
-        for (topic_id, partition), (link, number) in self._awaited.items():
-            if link.relay.stored < number:
-                problem = link.problem or "the group's host has not confirmed the acknowledgements in time"
+        for (topic_id, partition), each in self._awaited.items():
+            if not each.is_confirmed:
+                problem = each.link.problem or "the group's host has not confirmed this in time"
                 self._outcomes[topic_id][partition] = unavailable(problem)
         return self._outcomes

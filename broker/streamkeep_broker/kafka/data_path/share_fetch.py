@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
@@ -32,15 +31,17 @@ from streamkeep_broker.kafka.wire.share_records import (
 from streamkeep_broker.services.conversions import Conversions
 from streamkeep_common.authorization.quotas import FETCH_BYTES
 from streamkeep_common.authorization.terms import GROUP, READ
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import StreamkeepError, UnavailableError
+from streamkeep_common.image import TopicImage
+from streamkeep_common.limits import KIB
 
 MAX_RECORDS: Final = 10_000
 """The most records in a response. A request could not list an acknowledge type for each of more."""
+MIN_TOPIC_BYTES: Final = 128 * KIB
+"""A session's topics divide the size of a response among them, but each is asked for this much."""
 ROUND_TRIP_S: Final = 0.1
 """How long a host, or a consumer that is about to ask again, is given to do so."""
 MAX_WAIT_S: Final = IDLE_S / 2
-
-_logger = logging.getLogger(__name__)
 
 
 class ShareFetch:
@@ -94,12 +95,22 @@ class ShareFetch:
             known = frozenset(each for each in partitions if 0 <= each < len(topic.partitions))
             self._fail(topic_id, partitions - known, UNKNOWN_PARTITION)
             if known and session.config is not None:
-                link = self._links[topic_id] = session.link_for(topic, self._call)
-                link.used_s = self._broker.clock.monotonic()
-                link.relay.want(Demand(known, self._room.records, self._max_bytes))
-                link.wake()
+                self._ask_for(topic, known)
             elif session.config_problem:
                 self._fail(topic_id, known, unavailable(session.config_problem))
+
+    def _ask_for(self, topic: TopicImage, partitions: frozenset[int]) -> None:
+        try:
+            link = self._links[topic.topic_id] = self._session.link_for(topic, self._call)
+        except UnavailableError as error:
+            self._fail(topic.topic_id, partitions, unavailable(error.message))
+            return
+        share_bytes = max(
+            MAX_RESPONSE_BYTES // len(self._session.partitions), MIN_TOPIC_BYTES, self._min_bytes
+        )
+        link.used_s = self._broker.clock.monotonic()
+        link.relay.want(Demand(partitions, self._room.records, min(share_bytes, self._max_bytes)))
+        link.wake()
 
     async def acquire(self) -> None:
         await self._session.wait_until(self._has_enough, self._deadline_s)
@@ -176,10 +187,11 @@ class ShareFetch:
                 response.records = await self._conversions.run(
                     merge_batches(found), attributes=0, size_bytes=decoded_bytes
                 )
-            except (
-                StreamkeepError
-            ) as error:  # The locks expire, so a lasting fault ends at the delivery limit.
-                _logger.error("cannot convert records for share group %s: %s", self._session.key.group, error)
+            except StreamkeepError as error:
+                # The locks expire, which logs their offsets, and a lasting fault ends at the delivery limit.
+                self._session.warn(
+                    f"cannot convert partition {partition} at {found[0].start}: {error.message}"
+                )
                 response.error_code, response.error_message = ErrorCode.CORRUPT_MESSAGE, error.message
             else:
                 response.acquired_records = acquired_records(found)
@@ -191,6 +203,8 @@ class ShareFetch:
             response = self._response(topic_id, partition)
             response.error_code, response.error_message = failure.code, failure.message
             self._deadline_s = self._soon_s
+        if failure.message:
+            self._session.warn(failure.message)
         if failure is not UNKNOWN_PARTITION and (link := self._session.links.get(topic_id)) is not None:
             link.relay.want(Demand())
             link.wake()

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable
 from itertools import groupby
 
-from streamkeep_broker.kafka.records.fetched import OpenFrame, open_frame
+from streamkeep_broker.kafka.records.fetched import OpenFrame, open_frame, wrap_rows
 from streamkeep_broker.kafka.relay.arrivals import Delivery
 from streamkeep_broker.kafka.wire.share_records import AcquiredRecords
 from streamkeep_common.records import FRAME_HEADER_BYTES, unpack_header
+from streamkeep_common.records.frame import ROWS
+from streamkeep_common.records.row_payload import native_frame
 
 
 def merge_batches(deliveries: Iterable[Delivery]) -> Generator[None, None, bytes]:
@@ -23,10 +25,16 @@ def merge_batches(deliveries: Iterable[Delivery]) -> Generator[None, None, bytes
         run = list(neighbors)
         if batches:
             yield
+        frame, ranges = run[0].frame, [(each.start, each.end) for each in run]
+        header = unpack_header(frame)
+        if header.attributes & ROWS and ranges == [(header.base_offset, header.next_offset)]:
+            batches.append(wrap_rows(header, frame[FRAME_HEADER_BYTES:]).data)
+            continue
         if identity not in opened:
-            frame = run[0].frame
+            if header.attributes & ROWS:
+                frame = yield from native_frame(header, frame[FRAME_HEADER_BYTES:])
             opened[identity] = yield from open_frame(unpack_header(frame), frame[FRAME_HEADER_BYTES:])
-        batches.append((yield from opened[identity].only([(each.start, each.end) for each in run]).write()))
+        batches.append((yield from opened[identity].only(ranges).write()))
     return b"".join(batches)
 
 

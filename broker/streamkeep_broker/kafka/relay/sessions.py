@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import count
 from typing import Final, NamedTuple
 
 from streamkeep_broker.broker_services import BrokerServices
@@ -23,8 +25,9 @@ from streamkeep_broker.kafka.wire.share_records import (
     OPENING_EPOCH,
     ShareFetchRequest,
 )
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import TopicImage
+from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.tasks import BackgroundTasks
 
 CONFIG_REFRESH_S: Final = 2.0
@@ -32,7 +35,10 @@ MAX_SESSION_PARTITIONS: Final = 10_000
 MAX_RELAYS: Final = 10_000
 """The most pairs of share session and topic on one broker."""
 RELAYS_PER_LANE: Final = 500
-"""How many relays share a connection to a host, which accepts 1,000 streams on each."""
+"""How many relays share a connection to a host if they must use gRPC, which allows 1,000 streams."""
+WARNING_INTERVAL_S: Final = 10.0
+
+_logger = logging.getLogger(__name__)
 
 
 class SessionKey(NamedTuple):
@@ -59,6 +65,7 @@ class ShareSession:
         self.has_backlog = False
         """Whether the last response was full."""
         self.is_closed = False
+        self.warn = partial(sessions.warn, key.group)
         self._sessions = sessions
         self._broker = broker
         self._changed = asyncio.Event()
@@ -166,6 +173,8 @@ class ShareSessions:
         self._owners: dict[ShareSession, _Owner] = {}
         self._lanes: Counter[int] = Counter()
         self._is_stopping = False
+        self._max_relays = min(MAX_RELAYS, open_file_limit() // 8)  # Each has a connection, with two ends.
+        self._next_warning_s = -float("inf")
 
     def open(self, key: SessionKey, call: Call) -> ShareSession:
         """Start a session, or restart its epochs. Its locks stay."""
@@ -205,6 +214,12 @@ class ShareSessions:
                 link.close(fails_locked=fails_locked)
             session.notify()
 
+    def warn(self, group: str, problem: str) -> None:
+        """Log why a group gets no records, because its clients retry without a word."""
+        if (now_s := self._broker.clock.monotonic()) >= self._next_warning_s:
+            self._next_warning_s = now_s + WARNING_INTERVAL_S
+            _logger.warning("share group %s gets no records: %s", group, problem)
+
     def stop(self) -> None:
         self._is_stopping = True
         for session in list(self._owners):
@@ -215,13 +230,13 @@ class ShareSessions:
             self.close(owner.session, fails_locked=True)
 
     def start(self, link: RelayLink, on_end: Callable[[], None]) -> None:
-        """Run a link. Raises ShareError if the broker has too many."""
-        lanes = range(1, MAX_RELAYS // RELAYS_PER_LANE + 1)
-        if not (lane := next((each for each in lanes if self._lanes[each] < RELAYS_PER_LANE), 0)):
-            raise ShareError(
-                ErrorCode.SHARE_SESSION_LIMIT_REACHED,
-                f"this broker already serves {MAX_RELAYS} pairs of share consumer and topic",
+        """Run a link. Raises UnavailableError if the broker has too many."""
+        if self._lanes.total() >= self._max_relays:
+            raise UnavailableError(
+                f"this broker already serves {self._max_relays} pairs of share consumer and topic; the "
+                f"limit is {MAX_RELAYS}, or an eighth of its open file limit"
             )
+        lane = next(each for each in count(1) if self._lanes[each] < RELAYS_PER_LANE)
 
         async def run() -> None:
             await link.run(lane)
