@@ -22,6 +22,7 @@ from streamkeep_broker.replication.leaving import Leaving
 from streamkeep_broker.replication.replicas import Replicas
 from streamkeep_broker.services.budget import Budget
 from streamkeep_broker.services.tier import TierService
+from streamkeep_broker.streaming.turns import Turns
 from streamkeep_broker.tier.tiers import Tiers
 from streamkeep_broker.tier_metrics import watch_tiers
 from streamkeep_common.access.control import AccessControl
@@ -133,6 +134,7 @@ class Broker:
 
     def _assemble_replication(self) -> None:
         """Create the replication components, and the controlled shutdown that hands over leadership."""
+        self._turns = Turns(self._clock)
         self.replicas = Replicas(
             self.settings,
             logs=self.logs,
@@ -142,6 +144,7 @@ class Broker:
             rng=self._rng,
             hello=self._hello,
             observer=self.metrics.replicas,
+            on_appended=self._turns.wrote,
             on_reported=self.session.report,
             on_failure=self._on_failure,
         )
@@ -193,6 +196,7 @@ class Broker:
             session=self.session,
             image=lambda: self.watch.image,
             budget=self.budget,
+            turns=self._turns,
             access=self._access,
             metrics=self.metrics,
             network=self._network,

@@ -49,6 +49,7 @@ class Replicas:
         rng: random.Random,
         hello: Hello,
         observer: Observer,
+        on_appended: Callable[[int], None],
         on_reported: Callable[[], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -68,6 +69,7 @@ class Replicas:
             rng=rng,
             hello=hello,
             observer=observer,
+            on_appended=on_appended,
             on_damaged=self.reports.damaged,
             on_failure=on_failure,
         )

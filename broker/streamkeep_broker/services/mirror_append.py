@@ -9,9 +9,9 @@ batches in messages called *pushes*.
 
 from __future__ import annotations
 
-import asyncio
 import math
 from dataclasses import dataclass
+from functools import partial
 
 from streamkeep_broker.mirroring.frames import abort_markers, empty_frames, restamped
 from streamkeep_broker.replication.leading.deletions import PendingDeletion
@@ -27,6 +27,7 @@ from streamkeep_broker.streaming.limits import (
     RESULT_BYTES,
 )
 from streamkeep_broker.streaming.stream_service import ResponseSender, StreamService
+from streamkeep_broker.streaming.turns import Turn
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.access.throttling import StreamThrottle
 from streamkeep_common.authorization.quotas import PRODUCE_BYTES
@@ -52,9 +53,6 @@ from streamkeep_proto.v1.mirroring_pb2 import (
     MirrorStart,
 )
 
-TURN_S = 0.005
-"""How long a MirrorAppend stream may validate and append batches before it lets other tasks run."""
-
 # A gap in the offsets is filled with empty batches, which take 3 MiB at this limit.
 MAX_SKIP = 1 << 32
 """The largest gap in the source cluster's offsets that one message may ask a mirror to skip."""
@@ -76,11 +74,12 @@ class MirrorAppendService(StreamService):
     """Appends the batches that are mirrored from another cluster, and tracks each partition's mirror lag."""
 
     def __init__(
-        self, *, partitions: Partitions, budget: Budget, clock: Clock, access: AccessControl
+        self, *, partitions: Partitions, budget: Budget, turn: Turn, clock: Clock, access: AccessControl
     ) -> None:
         super().__init__(lambda _count: None)
         self.partitions = partitions
         self.budget = budget
+        self.turn = turn
         self.clock = clock
         self.access = access
         self.writers: dict[Partition, Subscription] = {}
@@ -175,7 +174,6 @@ class MirrorStream:
         self._to_write = AutoResetEvent()
         self._room = AutoResetEvent()
         self._budget = service.budget.open_stream(self._room.set)
-        self._turn_ends_s = 0.0
         access = service.access
         self._caller = access.caller(stream.info, MIRROR_APPEND.path) if access.is_enforcing else None
         self._throttle = StreamThrottle(access.throttling, stream.info, PRODUCE_BYTES)
@@ -260,17 +258,12 @@ class MirrorStream:
         if max(len(request.stop), len(request.start), len(request.pushes)) > MAX_PARTITIONS_PER_REQUEST:
             reason = f"a request may carry at most {MAX_PARTITIONS_PER_REQUEST} items of each kind"
             raise RpcError(Status.INVALID_ARGUMENT, reason)
-        self._turn_ends_s = self._service.clock.monotonic() + TURN_S
         self._throttle.charge_request()
         for subscription_id in request.stop:
             if subscription_id in self._subscriptions:
                 self._forget(self._subscriptions[subscription_id])
         for start in request.start:
-            try:
-                self._start(start)
-            except StreamkeepError as error:
-                self._queue(MirrorResult(subscription=start.subscription, error=to_proto(error)))
-            await self._yield_if_due()
+            await self._service.turn.run(partial(self._start_or_refuse, start))
         for push in request.pushes:
             if (subscription := self._subscriptions.get(push.subscription)) is not None:
                 try:
@@ -278,11 +271,11 @@ class MirrorStream:
                 except StreamkeepError as error:
                     self.end(subscription, error)
 
-    async def _yield_if_due(self) -> None:
-        clock = self._service.clock
-        if clock.monotonic() >= self._turn_ends_s:
-            await asyncio.sleep(0)
-            self._turn_ends_s = clock.monotonic() + TURN_S
+    def _start_or_refuse(self, start: MirrorStart) -> None:
+        try:
+            self._start(start)
+        except StreamkeepError as error:
+            self._queue(MirrorResult(subscription=start.subscription, error=to_proto(error)))
 
     def _authorize(self, topic_id: bytes) -> None:
         """Raise unless the mirror link has both the `write` and the `alter` permission on the topic.
@@ -318,18 +311,19 @@ class MirrorStream:
         self._answer_when_replicated(subscription, 0)
 
     async def _push(self, subscription: Subscription, push: MirrorPush) -> None:
-        partition, frames = subscription.partition, push.frames
-        self._authorize(partition.log.topic_id)
+        self._authorize(subscription.partition.log.topic_id)
         if self._throttle.delay_s():
             await self._throttle.wait()
-        pieces = []
-        for piece in restamped(frames, subscription.leadership.leader_epoch):
+        turn, pieces = self._service.turn, []
+        checking = restamped(push.frames, subscription.leadership.leader_epoch)
+        while (piece := (await turn.run(lambda: next(checking, None)))[0]) is not None:
             pieces.append(piece)
-            await self._yield_if_due()
-        await self._yield_if_due()
+        await turn.run(partial(self._append, subscription, push, pieces))
+
+    def _append(self, subscription: Subscription, push: MirrorPush, pieces: list[bytes]) -> None:
         if not self._is_current(subscription):
             return
-        clock = self._service.clock
+        partition, clock = subscription.partition, self._service.clock
         size_bytes = _store(subscription, push, b"".join(pieces), now_ms=clock.now_ms())
         if push.HasField("lag_ms"):
             self._service.restorable_at_s[partition] = clock.monotonic() - push.lag_ms / 1000

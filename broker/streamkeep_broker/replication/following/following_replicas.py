@@ -24,7 +24,7 @@ class FollowingReplicas:
 
     `hello` builds the first message of a stream to a given broker, or returns None while this broker is
     unregistered. `on_damaged` is called once for a replica whose log is corrupt; call `follow` again after
-    the repair. `on_failure` is called with unexpected errors.
+    the repair. `on_failure` is called with unexpected errors, and `on_appended` with each append's size.
     """
 
     def __init__(
@@ -38,6 +38,7 @@ class FollowingReplicas:
         observer: Observer,
         on_damaged: Callable[[Partition], None],
         on_failure: Callable[[Exception], None],
+        on_appended: Callable[[int], None] = lambda _size_bytes: None,
     ) -> None:
         self._logs = logs
         self._network = network
@@ -45,6 +46,7 @@ class FollowingReplicas:
         self._rng = rng
         self._hello = hello
         self._observer = observer
+        self._on_appended = on_appended
         self._on_damaged = on_damaged
         self._on_failure = on_failure
         self._replicas: dict[Partition, FollowingReplica] = {}
@@ -105,6 +107,7 @@ class FollowingReplicas:
             rng=self._rng,
             on_damaged=self._on_damaged,
             observer=self._observer,
+            on_appended=self._on_appended,
             on_idle=self._forget,
             on_failure=self._on_failure,
         )

@@ -147,7 +147,7 @@ class FollowingReplica:
     """Replicates one partition from its leader.
 
     `on_damaged` is called if the log is found corrupt, and `on_idle` once the replica has stopped following
-    and no longer uses the log.
+    and no longer uses the log. `on_appended` is called with the size of each append.
     """
 
     def __init__(
@@ -158,6 +158,7 @@ class FollowingReplica:
         rng: random.Random,
         on_damaged: Callable[[Partition], None],
         observer: Observer,
+        on_appended: Callable[[int], None],
         on_idle: Callable[[Partition], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -168,6 +169,7 @@ class FollowingReplica:
         self._truncator = LogTruncator(partition.log, logs, on_failure)
         self._on_damaged = on_damaged
         self._observer = observer
+        self._on_appended = on_appended
         self._on_idle = on_idle
         self._link: LeaderLink | None = None
         self._stream: FollowerStream | None = None
@@ -256,6 +258,7 @@ class FollowingReplica:
         try:
             if frames:
                 self._append(frames, push.previous_end_offset)
+                self._on_appended(len(frames))
             partition.learn(high_watermark=push.high_watermark, log_start_offset=push.log_start_offset)
         except StreamkeepError as error:
             if isinstance(error, DiskFullError):  # the leader's deletions may free space here

@@ -9,6 +9,7 @@ from unittest import mock
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services import produce
 from streamkeep_broker.services.budget import MAX_DELAY_S, MIN_WINDOW
+from streamkeep_broker.streaming import turns
 from streamkeep_common.access.throttling import Throttling
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.records import Codec
@@ -119,7 +120,8 @@ async def test_a_partition_that_waits_holds_up_no_other(world: OneBroker) -> Non
 
 @simulated
 async def test_others_get_a_turn_between_batches_that_take_long(world: OneBroker) -> None:
-    await world.start(partitions=5)
+    with mock.patch.object(turns, "TURN_S", 0.0):
+        await world.start(partitions=5)
     producer = world.producer()
     loop = world.simulation.loop
     appended_at: list[int] = []
@@ -130,7 +132,7 @@ async def test_others_get_a_turn_between_batches_that_take_long(world: OneBroker
         append(*arguments, **options)
 
     batches = [item(TOPIC, make_batch([b"x"], codec=Codec.ZSTD), partition=number) for number in range(5)]
-    with mock.patch.object(Partition, "append", note_the_step), mock.patch.object(produce, "TURN_S", 0.0):
+    with mock.patch.object(Partition, "append", note_the_step):
         results = await producer.produce(*batches)
     assert [result.error.code for result in results] == [errors_pb2.NONE] * 5
     assert len(set(appended_at)) == 5
@@ -176,6 +178,7 @@ def service_on(clock: ManualClock) -> produce.ProduceService:
         partitions=mock.Mock(),
         budget=mock.Mock(),
         clock=clock,
+        turns=turns.Turns(clock),
         unconfirmed=lambda: False,
         flush_delay_s=lambda: 0.0,
         observer=mock.Mock(),
@@ -200,7 +203,7 @@ async def test_other_tasks_wait_for_one_turn_however_many_streams_append() -> No
     while not streams.done():
         began_s = clock.now_s
         await asyncio.sleep(0)
-        assert clock.now_s - began_s < produce.TURN_S + 0.004
+        assert clock.now_s - began_s < turns.TURN_S + 0.004
     assert set(appended[:60]) == set(range(20)), "every stream has a turn before any has its second"
 
 

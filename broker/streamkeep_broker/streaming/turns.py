@@ -1,0 +1,120 @@
+"""Shares the event loop: appends and conversions run in turns, and other tasks run in the pauses between.
+
+All work of one kind shares a turn, however many clients ask for it. The step that uses the turn up starts a
+pause, and its task then goes behind those that were waiting.
+
+A write takes about ten iterations of the loop from its socket to its response, so with short pauses it waits
+for several turns. While small writes are arriving, bulk work therefore *gives way*: it ends its turns early,
+and pauses for longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import TypeVar
+
+from streamkeep_common.limits import KIB
+from streamkeep_common.seams import Clock
+
+T = TypeVar("T")
+
+TURN_S = 0.01
+"""The turn that all appends and conversions share."""
+BULK_TURN_S = 0.002
+"""The turn of bulk writes, and that of conversions for readers. Both also count against `TURN_S`."""
+SHORT_TURN_S = 0.00025
+"""The turn of bulk work that gives way."""
+PAUSE_ITERATIONS = 5
+PAUSE_S = 0.001
+"""Giving way ends after PAUSE_ITERATIONS, or with the iteration in which it has lasted this long."""
+SMALL_BYTES = 4 * KIB
+"""A write is small if its records take less than this."""
+REMEMBERED_S = 1.0
+"""How long after a small write bulk work still gives way."""
+# The largest allowed compressed batch takes about 200 ms to append, and sending responses takes several event
+# loop iterations. The pause after a long append delays that stream, and the slow appends of other streams.
+LONG_S = 0.05
+"""A step that takes at least this long is followed by an equal pause, so that responses can be sent."""
+
+
+class Turns:
+    """A broker's turns, one for each kind of work."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock = clock
+        self.shared = Turn(self, TURN_S)
+        self.bulk_writes = Turn(self, BULK_TURN_S, within=self.shared)
+        self.reads = Turn(self, BULK_TURN_S, within=self.shared)
+        self._small_write_at_s = -math.inf
+
+    def wrote(self, size_bytes: int) -> None:
+        """Note a write, from a producer or from the partition's leader."""
+        if size_bytes < SMALL_BYTES:
+            self._small_write_at_s = self.clock.monotonic()
+
+    @property
+    def has_small_writes(self) -> bool:
+        return self.clock.monotonic() - self._small_write_at_s < REMEMBERED_S
+
+
+class Turn:
+    """The time for which one kind of work may run before it pauses. It also uses up the turn `within`."""
+
+    def __init__(self, turns: Turns, length_s: float, *, within: Turn | None = None) -> None:
+        self.is_paused = False
+        self._turns = turns
+        self._clock = turns.clock
+        self._length_s = length_s
+        self._outer = within or self
+        self._used_s = 0.0
+        self._earned_s = 0.0
+        self._resumed = asyncio.Event()
+
+    async def run(self, step: Callable[[], T], *, gives_way: bool = False) -> tuple[T, float]:
+        """Call `step` in this turn, and return its result and its duration in seconds."""
+        outer = self._outer
+        while self.is_paused or outer.is_paused:
+            await (self if self.is_paused else outer)._resumed.wait()
+        began_s = self._clock.monotonic()
+        result = step()
+        took_s = self._clock.monotonic() - began_s
+        self._used_s += took_s
+        if outer is not self:
+            outer._used_s += took_s
+        if outer._used_s >= outer._length_s:
+            await outer._pause(1)
+        if gives_way and self._must_give_way():
+            await self._pause(PAUSE_ITERATIONS)
+        elif outer is not self and self._used_s >= self._length_s and self._may_pause():
+            await self._pause(1)
+        if took_s >= LONG_S:
+            await self._clock.sleep(took_s)
+        return result, took_s
+
+    async def give_way(self) -> None:
+        """End the turn early if small writes are arriving."""
+        if self._must_give_way():
+            await self._pause(PAUSE_ITERATIONS)
+
+    def _must_give_way(self) -> bool:
+        return self._used_s >= SHORT_TURN_S and self._may_pause() and self._turns.has_small_writes
+
+    def _may_pause(self) -> bool:
+        return self._used_s >= self._earned_s and not self.is_paused
+
+    async def _pause(self, iterations: int) -> None:
+        began_s, paused_s = self._clock.monotonic(), 0.0
+        self.is_paused = True
+        self._resumed.clear()
+        try:
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+                if (paused_s := self._clock.monotonic() - began_s) >= PAUSE_S:
+                    break
+        finally:
+            # A long pause earns a long turn, so that other work cannot starve this kind.
+            self.is_paused, self._used_s, self._earned_s = False, 0.0, min(paused_s - PAUSE_S, TURN_S)
+            self._resumed.set()
+        await asyncio.sleep(0)  # The tasks that were waiting go first.
