@@ -1,7 +1,8 @@
 """Runs one client script against Apache Kafka and against Streamkeep, and compares results and error codes.
 
 It fails for a difference that is not listed here, and for a listed one that has disappeared. Every listed
-difference is described in docs/reference/kafka-compatibility.md or docs/guides/kafka-clients.md.
+difference is described in docs/reference/kafka-compatibility.md, docs/reference/share-groups.md or
+docs/guides/kafka-clients.md.
 """
 
 import sys
@@ -16,6 +17,7 @@ from tests.ecosystem import (
     config_script,
     script,
     session_script,
+    share_script,
     transaction_script,
 )
 from tests.support.kafka.cluster import InProcessKafkaCluster
@@ -27,6 +29,7 @@ SCENARIOS = (
     *batch_script.SCENARIOS,
     *admin_script.SCENARIOS,
     *session_script.SCENARIOS,
+    *share_script.SCENARIOS,
     *config_script.SCENARIOS,
 )
 
@@ -63,6 +66,18 @@ DOCUMENTED = {
     "transactions_v1: stored epoch": [2],
     "refused_heartbeats: unknown group": ["UNKNOWN_MEMBER_ID", "UNKNOWN_MEMBER_ID"],
     "reconciling: commit of another member's partition": ["STALE_MEMBER_EPOCH"],
+    "share_defaults: share.isolation.level": [("read_committed", 5)],
+    "share_configs: share.record.lock.duration.ms=60001": ["NONE"],
+    "share_configs: share.isolation.level=read_uncommitted": ["INVALID_CONFIG"],
+    "share_configs: share.partition.max.record.locks=200": ["INVALID_CONFIG"],
+    "share_start: between the assignment and the first fetch": [([], [(2, 3, 1)])],
+    "share_start: added partition": [([], [(0, 2, 1)])],
+    "share_isolation: aborted and committed": [[(2, 2, 1)]],
+    "share_window: last offset behind a held record": [2_999],
+    "share_window: a batch above MaxRecords": [[(0, 2, 1)]],
+    "share_acknowledgements: beyond the end": [["INVALID_RECORD_STATE"]],
+    "share_acknowledgements: a record as a gap": [[], ([], [(7, 7, 2)])],
+    "share_limit: records delivered together": [[100, 100, 100, 100, 1]],
 }
 """What Streamkeep answers where it deliberately differs."""
 
