@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations share-groups
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -145,12 +145,15 @@ registry-differential: setup ## The schema registry beside Apicurio, schema impo
 kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers through kills, and zombies (ROUNDS)
 	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)
 
+share-groups: setup ## Java and librdkafka share consumers while they, leaders and hosts are killed (RECORDS, ROUNDS, SEED)
+	$(BIN)/python -m tests.ecosystem.share_groups --records $(or $(RECORDS),500000) --rounds $(or $(ROUNDS),3) --seed $(or $(SEED),1)
+
 kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
 	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),60000)
 	REAL_KAFKA=1 $(BIN)/pytest -q tests/integration/mirror/test_moving_from_kafka.py
 
-# ONLY is any of sarama, kafkajs, kafka-go, sarama-1.38, kafka-python, faust, franz-go-groups, franz-go-txn, spark,
-# mirrormaker, apicurio, kafka-streams, flink and iceberg.
+# ONLY is any of sarama, kafkajs, kafka-go, sarama-1.38, kafka-python, faust, franz-go-groups, franz-go-txn,
+# franz-go-share, spark, mirrormaker, apicurio, kafka-streams, flink and iceberg.
 kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, Faust, and Go, Node and older clients (ONLY)
 	@$(BIN)/python -m tests.ecosystem.trial $(ONLY)
 

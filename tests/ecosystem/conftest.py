@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.documents import Typist
+from tests.support.kafka.java import run_tool
 
 
 @pytest.fixture(scope="session")
@@ -12,3 +13,11 @@ def dev(tmp_path_factory):
     user.shell(".venv/bin/streamctl dev --detach")
     yield user
     user.shell(".venv/bin/streamctl dev stop")
+
+
+@pytest.fixture(scope="session")
+def kafka(dev):
+    def run(tool, arguments, **options):
+        return run_tool(tool, "--bootstrap-server", dev.kafka_bootstrap, *arguments.split(), **options)
+
+    return run

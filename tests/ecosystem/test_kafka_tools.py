@@ -10,14 +10,6 @@ from tests.support.kafka.java import run_tool
 pytestmark = pytest.mark.timeout(900)  # Each test starts several JVMs.
 
 
-@pytest.fixture(scope="module")
-def kafka(dev):
-    def run(tool, arguments, **options):
-        return run_tool(tool, "--bootstrap-server", dev.kafka_bootstrap, *arguments.split(), **options)
-
-    return run
-
-
 def streamctl(dev, arguments):
     return dev.shell(f".venv/bin/streamctl {arguments}")
 

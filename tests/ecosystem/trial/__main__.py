@@ -44,6 +44,7 @@ PROGRAMS = {
         older_clients.FAUST,
         franz_go.GROUP_ETL,
         franz_go.TRANSACTION_ETL,
+        franz_go.SHARE_GROUPS,
         spark.SPARK,
         mirrormaker.MIRRORMAKER,
         apicurio.APICURIO,
@@ -62,12 +63,13 @@ def check(program: Program, logs: Path) -> str:
             cluster = cleanup.enter_context(
                 Cluster(processes=True, kafka=True, brokers=3, secure=program.is_secure)
             )
-        cleanup.callback(keep_server_logs, folder, logs)
-        return program.check(Trial(cluster, folder, logs, cleanup))
+        trial = Trial(cluster, folder, logs, cleanup)
+        cleanup.callback(keep_server_logs, trial, logs)
+        return program.check(trial)
 
 
-def keep_server_logs(folder: Path, logs: Path) -> None:
-    for log in folder.glob("streamkeep-testing-*/logs/*.log"):
+def keep_server_logs(trial: Trial, logs: Path) -> None:
+    for log in trial.server_logs:
         shutil.copy(log, logs)
 
 

@@ -96,6 +96,11 @@ class Trial:
         """JVM options for a quick start, which also keep temporary files in the run's folder."""
         return [*QUICK_START, f"-Djava.io.tmpdir={self.folder}", "-Djava.net.preferIPv4Stack=true"]
 
+    @property
+    def server_logs(self) -> list[Path]:
+        """The logs of a cluster whose directory is inside the run's folder."""
+        return list(self.folder.glob("streamkeep-testing-*/logs/*.log"))
+
     def properties(self, name: str, values: Mapping[str, object]) -> Path:
         """Write a Java properties file, and return its path."""
         path = self.folder / f"{name}.properties"
@@ -118,15 +123,17 @@ class Trial:
         process.check()
         return process.output
 
-    def wait_until(self, what: str, condition: Callable[[], T | None]) -> T:
+    def wait_until(
+        self, what: str, condition: Callable[[], T | None], *, every_s: float = 1, within_s: float = TIMEOUT_S
+    ) -> T:
         """Return the condition's first true result, or fail as soon as a child process has failed."""
         clock = RealClock()
-        deadline_s = clock.monotonic() + TIMEOUT_S
+        deadline_s = clock.monotonic() + within_s
         while not (result := condition()):
             for process in self._processes:
                 process.check()
-            assert clock.monotonic() < deadline_s, f"timed out after {TIMEOUT_S} s waiting until {what}"
-            time.sleep(1)
+            assert clock.monotonic() < deadline_s, f"timed out after {within_s:g} s waiting until {what}"
+            time.sleep(every_s)
         return result
 
 
