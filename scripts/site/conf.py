@@ -1,10 +1,11 @@
 """Sphinx's configuration for `make site`, which builds the Markdown pages where they are.
 
-The table of pages in README.md is the navigation, so a page that it omits fails the build.
+The index, docs/README.md, is the navigation, so a page that it omits fails the build.
 """
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shutil
 import tomllib
@@ -47,25 +48,20 @@ FILE_FENCE = re.compile(r"^( *)(`{3,})(\w+) ([\w./-]*\.\w+)$", re.MULTILINE)
 """Opens an example that is a file. A name without a dot only identifies the example to the tests."""
 
 
-def navigation(readme: str) -> str:
-    """Return one table of contents for each row of README's table of pages."""
-    trees = []
-    for subject, cell in re.findall(
-        r"^\| (.+?) \| (\[.+) \|$", readme.partition("\n## Documentation\n")[2], re.M
-    ):
-        pages = re.findall(r"\[([^]]+)\]\(([^)]+)\.md\)", cell)
-        entries = "".join(f"{_capitalized(title)} <{page}>\n" for title, page in pages)
+def navigation(index: str) -> str:
+    """Return the tables of contents: one for the index itself, and one for each of its sections."""
+    trees = ["\n```{toctree}\n:hidden:\n\ndocs/README\n```\n"]
+    for section in index.split("\n## ")[1:]:
+        subject = section.partition("\n")[0]
+        pages = re.findall(r"^- \[([^]]+)\]\(([^)]+)\.md\)", section, re.M)
+        entries = "".join(f"{title} <{posixpath.normpath(f'docs/{page}')}>\n" for title, page in pages)
         trees.append(f"\n```{{toctree}}\n:hidden:\n:caption: {subject}\n\n{entries}```\n")
     return "".join(trees)
 
 
-def _capitalized(title: str) -> str:
-    return title if title.startswith("streamctl") else title[0].upper() + title[1:]
-
-
 def add_navigation(_app: Sphinx, page: str, source: list[str]) -> None:
     if page == root_doc:
-        source[0] += navigation(source[0])
+        source[0] += navigation((ROOT / "docs/README.md").read_text(encoding="utf-8"))
 
 
 def add_captions(_app: Sphinx, _page: str, source: list[str]) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.documents import PAGES, ROOT, Block, Typist, blocks
+from tests.support.documents import PAGES, ROOT, SEEN_FROM_THE_CHECKOUT, Block, Typist, blocks
 
 TUTORIAL = "docs/tutorial.md"
 PYTHON_CLIENTS = "docs/guides/from-python-clients.md"
@@ -26,7 +26,9 @@ def typist(tmp_path: Path) -> Iterator[Typist]:
 
 
 @pytest.mark.process
-def test_the_tutorial_does_what_it_says(typist: Typist) -> None:
+def test_the_tutorial_does_what_it_says(typist: Typist, tmp_path: Path) -> None:
+    for name in SEEN_FROM_THE_CHECKOUT:  # Its reader may have only the installed package.
+        (tmp_path / name).unlink()
     said = typist.follow(TUTORIAL)
     assert any("record_count" in output for line, output in said.items() if "protoc" in line)
 

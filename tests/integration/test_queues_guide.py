@@ -18,7 +18,7 @@ from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT = blocks(
+SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, PAY_ONCE, ASYNC_WORKER, PRIMES, SHOUT = blocks(
     "docs/guides/queues.md"
 )
 

@@ -28,7 +28,7 @@ class RegistryTypist(Typist):
     """Follows a guide whose `dev` cluster has its registry on a free port."""
 
     def __init__(self, home):
-        super().__init__(home, exports_bootstrap=False)
+        super().__init__(home, exports_bootstrap=False, serves_kafka=True)
         self._ports += " --registry-port 0"
         self.url = PRINTED_URL
 

@@ -31,10 +31,10 @@ def until(condition):
 
 
 class Service:
-    """The application of a guide that has a set-up, a server, some requests and their output."""
+    """The application of a guide that begins with a set-up, a server, some requests and their output."""
 
     def __init__(self, guide, home, stack):
-        self._setup, self._server, self._requests, self._output = blocks(guide)
+        self._setup, self._server, self._requests, self._output = blocks(guide)[:4]
         self._stack, self.home, self.port = stack, home, reserve_port()
         self.typist = Typist(home)
         (home / "examples").symlink_to(ROOT / "examples")

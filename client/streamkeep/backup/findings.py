@@ -1,4 +1,4 @@
-"""The kinds of finding that backups and restores report. docs/guides/backup.md lists their codes."""
+"""The kinds of finding that backups and restores report. docs/reference/backups.md lists their codes."""
 
 from __future__ import annotations
 

@@ -49,8 +49,9 @@ def test_a_missing_file_or_heading_is_reported(tmp_path):
     assert broken_links(page) == ["#comment", "gone.md", "page.md#limits-2"]
 
 
-def test_the_readme_links_every_page_of_the_manual():
-    """Its table of pages is the site's navigation."""
-    linked = {target for _, target, _ in links(ROOT / "README.md")}
+def test_the_index_links_every_page_of_the_manual():
+    """Its lists are the site's navigation."""
+    index = (ROOT / "docs/README.md").resolve()
+    linked = {index, *(target for _, target, _ in links(index))}
     manual = [page for page in PAGES if page.startswith(("docs/", "deploy/"))]
     assert [page for page in manual if (ROOT / page).resolve() not in linked] == []
