@@ -550,7 +550,8 @@ SHAPES: Mapping[str, Shape] = {
         "queues": [
             {
                 **dict.fromkeys(("queue", "topic"), "text"),
-                **dict.fromkeys(("backlog", "leased", "waiting", "acknowledged", "discarded"), "number"),
+                **dict.fromkeys(("backlog", "leased", "waiting", "acknowledged"), "number"),
+                **dict.fromkeys(("discarded", "expired", "superseded"), "number"),
             }
         ],
         "configs": [{"name": "text", "value": "text"}],

@@ -82,9 +82,10 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     For a share group, also show its queues and configs.
     """
     from streamctl.reports.groups import describe_group, detail_tables, group_fields, group_table
+    from streamkeep_common.seams.real.clock import RealClock
 
     def show(view: GroupView) -> None:
-        emit(invocation, group_fields(view), group_table(view), *detail_tables(view))
+        emit(invocation, group_fields(view), group_table(view), *detail_tables(view, RealClock().now_ms()))
 
     query_and_show(invocation, watch_s, lambda cluster: describe_group(cluster, name), show)
 

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from streamctl.cluster import Cluster
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
 from streamctl.reports.problems import Problem
-from streamctl.reports.queues import QueueView, findings
+from streamctl.reports.share_groups import queue_problems
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
@@ -110,15 +110,8 @@ def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction]
         *_of_retention(view),
         *_of_topics(view),
         *_of_idle_members(view),
-        *_of_queues(view, now_ms),
+        *queue_problems(view.queues, now_ms),
     ]
-
-
-def _of_queues(view: GroupView, now_ms: int) -> Iterator[Problem]:
-    for info in view.queues:
-        yield from (
-            Problem("queue", info.queue, f"reports: {it}") for it in findings(QueueView(info, None, now_ms))
-        )
 
 
 def _of_members(view: GroupView, now_ms: int) -> Iterator[Problem]:

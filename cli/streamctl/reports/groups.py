@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamctl.reports import share_groups
+from streamctl.reports.problems import problems_table
 from streamctl.reports.table import Table
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamctl.text import seconds_text
@@ -262,10 +263,11 @@ def group_fields(view: GroupView) -> dict[str, object]:
     }
 
 
-def detail_tables(view: GroupView) -> list[Table]:
+def detail_tables(view: GroupView, now_ms: int) -> list[Table]:
     """Return the tables that follow the summary in `group describe`."""
     members, queues = members_table(view.info.members), share_groups.queues_table(view.queues)
-    return [each for each in (members, lag_table(view), queues, configs_table(view)) if each.rows]
+    problems = problems_table(list(share_groups.queue_problems(view.queues, now_ms)))
+    return [each for each in (members, lag_table(view), queues, configs_table(view), problems) if each.rows]
 
 
 def configs_table(view: GroupView) -> Table:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from streamctl.reports.queues import describe_queues
+from streamctl.reports.problems import Problem
+from streamctl.reports.queues import QueueView, describe_queues, findings
 from streamctl.reports.table import Cell, Table
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
@@ -14,6 +15,8 @@ from streamkeep_common.errors import UnknownGroupError
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueuePartitionInfo
+
+_COUNTS = ("backlog", "leased", "waiting", "acknowledged", "discarded", "expired", "superseded")
 
 
 async def queues_of(cluster: Cluster, group: str) -> list[QueueInfo]:
@@ -37,10 +40,15 @@ def progress_in(queues: Iterable[QueueInfo]) -> dict[TopicPartition, QueuePartit
 
 
 def queue_fields(info: QueueInfo) -> dict[str, Cell]:
-    counts = ("backlog", "leased", "waiting", "acknowledged", "discarded")
-    return {"queue": info.queue, "topic": info.definition.topic, **{it: getattr(info, it) for it in counts}}
+    return {"queue": info.queue, "topic": info.definition.topic, **{it: getattr(info, it) for it in _COUNTS}}
 
 
 def queues_table(queues: Iterable[QueueInfo]) -> Table:
-    columns = ("QUEUE", "TOPIC", "BACKLOG", "LEASED", "WAITING", "ACKNOWLEDGED", "DISCARDED")
+    columns = ("QUEUE", "TOPIC", *map(str.upper, _COUNTS))
     return Table(columns, [tuple(queue_fields(each).values()) for each in queues], optional=["TOPIC"])
+
+
+def queue_problems(queues: Iterable[QueueInfo], now_ms: int) -> Iterator[Problem]:
+    for info in queues:
+        for finding in findings(QueueView(info, None, now_ms)):
+            yield Problem("queue", info.queue, f"reports: {finding}")

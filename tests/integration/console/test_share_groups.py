@@ -85,5 +85,9 @@ def test_a_share_group_is_shown_with_its_queues_and_can_be_reset_and_deleted(clu
     wait_until(lambda: lags(cluster) == [(topic, 6, 4) for topic in TOPICS])
     data(cluster, "group", "delete-offsets", "senders", "mails", "--yes")
     assert lags(cluster) == [("texts", 6, 4)]
+    with blocking.Admin(cluster.bootstrap) as admin:
+        admin.delete_records({("texts", 0): 9}).values_or_raise()
+    wait_until(lambda: data(cluster, "group", "describe", "senders")["queues"][0]["expired"] == 3)
+    assert "the topic deleted 3 records" in streamctl(cluster, "group", "describe", "senders").output
     data(cluster, "group", "delete", "senders", "--yes")
     assert data(cluster, "group", "list") == data(cluster, "queue", "list") == []
