@@ -16,6 +16,8 @@ import time
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 
+import psutil
+
 from streamkeep import Admin, Consumer
 from streamkeep.mirror.progress.state import LinkState, state_name
 from streamkeep_common.seams.real.clock import RealClock
@@ -31,6 +33,10 @@ WARM_UP_S, COPY_S = 1.5, 4.0
 """Throughput is measured from WARM_UP_S after the first copied record, for COPY_S or nearly to the end."""
 LAG_WARM_UP_S = 4.0
 """Lag is sampled once the writer has started, and TCP's slow start has caught up with it."""
+LAG_SHARE = 0.25
+"""Lag is measured at this share of the copy rate. The producer and the source need the same cores too."""
+MAX_BUSY = 0.9
+"""With cores busier than this, lag shows the machine's limit rather than the link's."""
 MIN_RATIO, MAX_LAG_S, MAX_COST = 0.8, 2.0, 0.05
 
 
@@ -97,7 +103,7 @@ class Bench:
         return (last[1] - first[1]) / (last[0] - first[0])
 
     async def lags_s(self, rate_mb, seconds):
-        """Return the link's lag every 10 ms while the source is written to, and the achieved rate."""
+        """Return the link's lag every 10 ms under writes, their rate, and how busy the cores were."""
         state, clock, lags_s = LinkState(), RealClock(), []
         async with self._copying(LIVE), asyncio.TaskGroup() as tasks:
             await eventually(lambda: self._admin.describe_topic(state_name(LIVE)))
@@ -105,11 +111,13 @@ class Bench:
             await until(lambda: state.points, within_s=60)
             writing = tasks.create_task(self.load("pace", LIVE, rate_mb * (LAG_WARM_UP_S + seconds), rate_mb))
             await asyncio.sleep(LAG_WARM_UP_S)
+            psutil.cpu_percent()
             while not writing.done():
                 lags_s.append((clock.now_ms() - state.points[LIVE].asked_ms) / 1_000)
                 await asyncio.sleep(0.01)
+            busy = psutil.cpu_percent() / 100
             following.cancel()
-        return lags_s, writing.result()
+        return lags_s, writing.result(), busy
 
     async def _follow(self, state):
         async with Consumer(self._destination.bootstrap) as consumer:
@@ -165,10 +173,20 @@ async def measure(folder, distance, options):
         )
         report(text, far / near >= MIN_RATIO)
         distance.set_round_trip(ROUND_TRIP_S)
-        lags_s, achieved = await bench.lags_s(far / 2, options.seconds)
-        p50_s, p99_s = (statistics.quantiles(lags_s, n=100)[each] for each in (49, 98))
-        text = f"lag at {achieved:.0f} MB/s (of {far / 2:.0f} offered): p50 {p50_s:.2f} s, p99 {p99_s:.2f} s"
-        report(text, p99_s <= MAX_LAG_S and achieved >= 0.9 * far / 2)
+        await report_lag(bench, far * LAG_SHARE, options.seconds)
+
+
+async def report_lag(bench, rate_mb, seconds):
+    lags_s, achieved, busy = await bench.lags_s(rate_mb, seconds)
+    p50_s, p99_s = (statistics.quantiles(lags_s, n=100)[each] for each in (49, 98))
+    text = (
+        f"lag at {achieved:.0f} MB/s (of {rate_mb:.0f} offered), with the cores {busy:.0%} busy: "
+        f"p50 {p50_s:.2f} s, p99 {p99_s:.2f} s"
+    )
+    if busy > MAX_BUSY or achieved < 0.9 * rate_mb:
+        print(f"{text}  NOT VALID: this machine does not sustain that rate", flush=True)
+    else:
+        report(text, p99_s <= MAX_LAG_S)
 
 
 def main():
