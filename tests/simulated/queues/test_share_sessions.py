@@ -39,7 +39,6 @@ class Group:
 
     def __init__(self, world, producer):
         self.world, self.admin, self.producer, self._members = world, world.admin, producer, count()
-        self.now_s = world.simulation.loop.time
 
     async def subscribe(self, *topics):
         self.partitions = await subscribe(
@@ -52,6 +51,12 @@ class Group:
 
     async def send(self, number, *, topic="t", partition=0, size=10):
         await (await self.producer.send_many(topic, [b"x" * size] * number, partition=partition))
+
+    async def end_broker(self, number, ending):
+        victim = self.world.brokers[number]
+        if ending == "stop":
+            await victim.machine.spawn(victim.machine.component.stop())
+        victim.kill()
 
     def host_and_others(self):
         host = host_of(self.world.broker.watch.image, QUEUE)
@@ -147,12 +152,13 @@ def test_a_session_that_is_reopened_on_another_connection_keeps_its_locks():
     with_group(story)
 
 
-def test_locks_survive_the_death_of_the_host():
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+def test_locks_survive_the_end_of_the_host(ending):
     async def story(group):
         host, other, _ = group.host_and_others()
         await group.send(4)
         held = await (session := group.session(other)).take(2)
-        group.world.brokers[host].kill()
+        await group.end_broker(host, ending)
         assert not await session.settle(held, ACCEPT)
         assert counts(await session.take(2)) == [(2, 1), (3, 1)]
 
@@ -164,12 +170,10 @@ def test_the_end_of_a_broker_does_not_drop_a_record_on_its_last_delivery(ending)
     async def story(group):
         host, other, _ = group.host_and_others()
         await group.send(1)
-        session, victim = group.session(other), group.world.brokers[other]
+        session = group.session(other)
         for kind in (RELEASE, RELEASE, RENEW):
             assert not await session.settle(await session.take(1), kind)
-        if ending == "stop":
-            await victim.machine.spawn(victim.machine.component.stop())
-        victim.kill()
+        await group.end_broker(other, ending)
         assert counts(await group.session(host).take(1)) == [(0, 3)]
 
     with_group(story, brokers=3)
@@ -354,4 +358,17 @@ def test_at_the_limit_of_relays_only_further_topics_are_refused(monkeypatch):
         assert not await session.settle(held, ACCEPT)
 
     monkeypatch.setattr(sessions, "MAX_RELAYS", 1)
+    with_group(story)
+
+
+def test_a_record_that_is_deleted_while_locked_can_be_accepted_but_does_not_return():
+    async def story(group):
+        await group.send(3)
+        held = await (session := group.session()).take(3)
+        await group.admin.delete_records({("t", 0): 2})
+        await asyncio.sleep(2)
+        outcomes = dict(zip(held, (ACCEPT, RELEASE, RELEASE), strict=True))
+        assert counts(await session.poll(outcomes, max_wait_ms=2_000)) == [(2, 2)]
+        assert (await group.admin.describe_queue(QUEUE)).expired == 1
+
     with_group(story)

@@ -93,7 +93,7 @@ class HostedQueue:
         self.dispatcher = Dispatcher(self.definition, self.state, name=group.name)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
         self.reader = TopicReader(
-            self, environment, cache, self._tasks, keeps_rows=bool(self.definition.share_group)
+            self, environment, cache, self._tasks, is_for_share_group=bool(self.definition.share_group)
         )
         self._store = store
         self._membership = membership

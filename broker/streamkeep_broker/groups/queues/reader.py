@@ -165,7 +165,7 @@ class TopicReader:
         cache: FrameCache,
         tasks: BackgroundTasks,
         *,
-        keeps_rows: bool = False,
+        is_for_share_group: bool = False,
     ) -> None:
         self.sources: dict[int, Source] = {}
         self.reads_ahead = False
@@ -173,7 +173,7 @@ class TopicReader:
 
         If false, as for a queue without members, only each partition's next batch is fetched.
         """
-        self._keeps_rows = keeps_rows
+        self._is_for_share_group = is_for_share_group
         self._listener = listener
         self._environment = environment
         self._cache = cache
@@ -203,6 +203,8 @@ class TopicReader:
     def old_frame(self, partition: int, offset: int, *, allows_stale: bool = False) -> Frame | None:
         if (source := self.sources.get(partition)) is None:
             return None
+        if self._is_for_share_group and offset < source.log_start_offset:
+            return None  # Retries have no delay, so they would get deleted records before those expire.
         if (found := source.cached.find(offset)) is not None and (allows_stale or not found.is_stale):
             return found
         is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
@@ -266,7 +268,7 @@ class TopicReader:
             self._links[broker_id] = _Link(broker_id, self._environment.clock, self._handle)
             self._tasks.spawn(partial(self._run_link, self._links[broker_id]))
         return self._links[broker_id].start(
-            source, position, credit_bytes, leader_epoch, keeps_rows=self._keeps_rows
+            source, position, credit_bytes, leader_epoch, keeps_rows=self._is_for_share_group
         )
 
     def _unsubscribe(self, source: Source) -> None:
