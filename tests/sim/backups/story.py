@@ -17,7 +17,7 @@ from streamctl.commands.topic.applying import apply_topics
 from streamctl.commands.topic.changes import NewTopic
 from streamkeep import Consumer, Producer
 from streamkeep.backup import BackupError, apply_retention, create_backup, restore_backup, verify_backup
-from streamkeep.errors import StreamkeepError
+from streamkeep.errors import InvalidReplicationFactorError, StreamkeepError
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_coordinator.storage.force import recover_by_force
 from tests.sim.backups.world import few_partitions, started
@@ -107,6 +107,20 @@ async def restart_a_broker(world, region, rng):
     world.simulation.note("broker killed")
     region.cluster.brokers[number].kill()
     await region.cluster.start_broker(number)
+
+
+async def restore_during_a_restart(world, run_restore, rng):
+    """A cluster whose only broker is down refuses new topics, so the operator then repeats the restore."""
+    restoring = asyncio.create_task(run_restore(world.west.client))
+    restarting = asyncio.create_task(restart_a_broker(world, world.west, rng))
+    try:
+        await asyncio.gather(restoring, restarting)
+    except InvalidReplicationFactorError:
+        if len(world.west.cluster.brokers) > 1:
+            raise
+        world.simulation.note("restore refused")
+        await restarting
+        await run_restore(world.west.client)
 
 
 async def back_up(world, ledger, rng):
@@ -246,7 +260,7 @@ async def story(simulation):
 
         for _ in range(2):
             await run_killed(world, world.west, run_restore, rng.uniform(0, 0.8), "restore killed")
-        await asyncio.gather(run_restore(world.west.client), restart_a_broker(world, world.west, rng))
+        await restore_during_a_restart(world, run_restore, rng)
         await check_records(world, ledger, before)
         await check_resumption(world, ledger)
         await check_retention(world)
