@@ -324,7 +324,9 @@ class HostedQueue:
             decoded_bytes = frame.weigh(offsets)
             link.quota.charge_bytes(len(data))
             link.leased_bytes += decoded_bytes
-            response, size_bytes = pending.pop(member_id, None) or (self._answer(member_id), 0)
+            response, size_bytes = (
+                pending.pop(member_id) if member_id in pending else (self._answer(member_id), 0)
+            )
             response.queue.leases.add(
                 ranges=pack_ranges((partition, start, end) for start, end in consecutive(offsets)),
                 failures=failures,
