@@ -47,6 +47,7 @@ public class ShareLoad {
                     Thread.sleep(Long.parseLong(pauseMs));
                 }
             }
+            consumer.commitSync(); // Closing would release the last poll's records to the other consumers.
         } catch (InterruptedException error) {
             throw new IllegalStateException(error);
         }

@@ -23,6 +23,7 @@ def consume(bootstrap, group, topic, max_records, pause_ms):
             if count := len(consumer.poll(0.1)):
                 os.write(sys.stdout.fileno(), f"{group} {count} {time.perf_counter_ns()}\n".encode())
                 time.sleep(int(pause_ms) / 1_000)
+        consumer.commit_sync()  # Closing would release the last poll's records to the other consumers.
 
 
 def fail(failure):
