@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-lockstep bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -20,6 +20,10 @@ bench-bulk: setup ## The SDK's bulk rates beside the last release (ROUNDS, PEERS
 
 bench-lockstep: setup ## The brokers' CPU time per round and per batch, beside the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lockstep $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+
+# ROWS is any of java-1, history-1, history-3 and java-3.
+bench-neighbours: setup ## A lone write's latency beside bulk work, and the last release's; needs java, mvn and cc (ROWS, ROUNDS, PEERS=none)
+	$(BIN)/python -m tests.bench.neighbours $(if $(ROWS),--rows $(ROWS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-flushes: setup ## Flush and commit latency by partitions, also beside another writer (REQUESTS, PEERS=none)
 	$(BIN)/python -m tests.bench.flushes $(if $(REQUESTS),--requests $(REQUESTS)) $(if $(PEERS),--peers $(PEERS))

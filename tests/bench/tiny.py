@@ -33,6 +33,15 @@ SIZES = {
     "bench.metadata_rate": ("1", {}),
     "bench.metadata_scale": ("100 10", {"RECORDS": 20}),
     "bench.mirroring.__main__": ("", {"WARM_UP_S": 0, "COPY_S": 0.2, "LAG_WARM_UP_S": 0.1}),
+    "bench.neighbours": (
+        "--rows java-1 history-1 --rounds 1 --seconds 0.1 --peers none",
+        {
+            "HISTORY": 2_000,
+            "SETTLE_S": 0,
+            "WARM_UP_S": {"java": 0.1, "history": 0.1},
+            "versions": lambda *_: {"now": ""},  # Compiling the converter would take too long.
+        },
+    ),
     "bench.pipes": ("--rounds 1 --lines 1000 --peers none", {"NODES": 1}),
     "bench.postgres": ("", {"ROWS": 20_000, "TIMED_INSERTS": 20}),
     "bench.queues": ("--jobs 10000 --rounds 1 --peers none", {}),

@@ -23,7 +23,7 @@ T = TypeVar("T")
 TURN_S = 0.01
 """The turn that all appends and conversions share."""
 BULK_TURN_S = 0.002
-"""The turn of bulk writes, and that of conversions for readers. Both also count against `TURN_S`."""
+"""The turn of each kind of bulk work, which also counts against `TURN_S`."""
 SHORT_TURN_S = 0.00025
 """The turn of bulk work that gives way."""
 PAUSE_ITERATIONS = 5
@@ -46,6 +46,7 @@ class Turns:
         self.clock = clock
         self.shared = Turn(self, TURN_S)
         self.bulk_writes = Turn(self, BULK_TURN_S, within=self.shared)
+        self.mirrors = Turn(self, BULK_TURN_S, within=self.shared)
         self.reads = Turn(self, BULK_TURN_S, within=self.shared)
         self._small_write_at_s = -math.inf
 
@@ -53,6 +54,11 @@ class Turns:
         """Note a write, from a producer or from the partition's leader."""
         if size_bytes < SMALL_BYTES:
             self._small_write_at_s = self.clock.monotonic()
+
+    @property
+    def is_delaying(self) -> bool:
+        """Whether producers must wait for a whole shared turn, or for as much of each other's turns."""
+        return self.shared.is_paused or self.bulk_writes.waiting * BULK_TURN_S >= TURN_S
 
     @property
     def has_small_writes(self) -> bool:
@@ -64,6 +70,7 @@ class Turn:
 
     def __init__(self, turns: Turns, length_s: float, *, within: Turn | None = None) -> None:
         self.is_paused = False
+        self.waiting = 0
         self._turns = turns
         self._clock = turns.clock
         self._length_s = length_s
@@ -76,7 +83,11 @@ class Turn:
         """Call `step` in this turn, and return its result and its duration in seconds."""
         outer = self._outer
         while self.is_paused or outer.is_paused:
-            await (self if self.is_paused else outer)._resumed.wait()
+            self.waiting += 1
+            try:
+                await (self if self.is_paused else outer)._resumed.wait()
+            finally:
+                self.waiting -= 1
         began_s = self._clock.monotonic()
         result = step()
         took_s = self._clock.monotonic() - began_s

@@ -81,6 +81,21 @@ def test_every_bulk_client_advances_in_a_flood_of_small_writes(seed):
     run_load(story, seed)
 
 
+@pytest.mark.parametrize("producers", [1, 20])
+def test_a_queue_of_bulk_producers_counts_as_overload_and_leaves_mirrors_their_share(producers):
+    async def story(load):
+        load.add("bulk_writes", producers)
+        load.add("mirrors", 1)
+        delayed = 0
+        for _ in range(200):
+            await load.time_of(1)
+            delayed += load.turns.is_delaying
+        assert (delayed > 100) == (producers > 1)
+        assert load.steps["mirrors", 0] > load.steps.total() / 4
+
+    run_load(story)
+
+
 def test_a_client_that_leaves_during_its_pause_holds_up_no_other():
     async def story(load):
         load.turns.wrote(100)

@@ -109,3 +109,11 @@ async def test_the_process_of_a_failed_or_cancelled_upload_is_not_kept(work, tmp
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(upload(work, tmp_path), 0.01)
     assert not work._processes
+
+
+@pytest.mark.process
+async def test_a_process_that_takes_too_long_for_an_upload_is_ended(work, tmp_path, monkeypatch):
+    monkeypatch.setattr(heavy_process, "STUCK_S", 0)
+    with pytest.raises(WorkEndedError, match="did not answer"):
+        await upload(work, tmp_path, [(0, 1, 200)])
+    assert not work._processes
