@@ -191,6 +191,21 @@ def test_a_partition_that_is_forgotten_for_its_new_leader_is_unlocked():
     with_group(story, brokers=3)
 
 
+def test_a_fetch_waits_for_records_only_if_its_session_has_partitions():
+    async def story(group):
+        empty, emptied, idle = (group.session() for _ in range(3))
+        empty.partitions = {}
+        assert await emptied.poll() == await idle.poll() == []
+        forgotten = [ForgottenShareTopic(topic_id=each, partitions=[0]) for each in group.partitions]
+        waiting = asyncio.create_task(idle.poll(max_wait_ms=2_000))
+        assert await empty.poll(max_wait_ms=5_000) == []
+        assert await emptied.poll(max_wait_ms=5_000, forgotten_topics_data=forgotten) == []
+        await group.send(1)
+        assert counts(await waiting) == [(0, 1)]
+
+    with_group(story)
+
+
 def test_a_slow_consumer_gets_all_its_topics_in_turn_and_keeps_nothing_from_others():
     async def story(group):
         await group.admin.create_topic("u", partitions=1)

@@ -84,6 +84,9 @@ class ShareFetch:
     async def ask(self) -> None:
         """Ask the queues for records. One write of a host then covers these and the acknowledgements."""
         session = self._session
+        if not session.partitions:
+            # librdkafka may ask a new leader before it adds the partition, and has one fetch at a time.
+            self._deadline_s = self._soon_s
         await session.wait_until(
             lambda: session.config or session.config_problem or not self._is_wanted, self._deadline_s
         )
