@@ -144,11 +144,12 @@ class Shares:
                 await asyncio.sleep(LOCK_S)
             elif action == "renew":
                 await self._acknowledge(session, dict.fromkeys(records, RENEW))
-            elif (
-                action == "split"
-            ):  # Neighbors get different delivery counts, so their next leases interleave.
+            elif action == "split":
+                # Neighbors get different delivery counts, so their next leases interleave.
                 again = await self._fetch(session, dict.fromkeys(records[1::2], RELEASE), len(records))
-                pending = dict.fromkeys(records[::2] + again, RELEASE)
+                # A kept record comes again if its lock has ended, and is acknowledged once.
+                latest = {each[1:3]: each for each in records[::2] + again}
+                pending = dict.fromkeys(latest.values(), RELEASE)
             elif action != "fetch":
                 await self._acknowledge(session, pending, closes=action == "close")
                 pending = {}
