@@ -25,15 +25,11 @@ class OffsetRange(NamedTuple):
 
 
 class GroupPositions(NamedTuple):
-    """A group's committed offsets at one moment. An assigned partition without one has the offset 0.
-
-    A share group's queue has that group's name, and counts the records after each offset that are `finished`.
-    """
+    """A group's committed offsets at one moment. An assigned partition without one has the offset 0."""
 
     name: str
     members: int
     offsets: Mapping[Partition, int]
-    finished: Mapping[Partition, int] = MappingProxyType({})
 
     @classmethod
     def of(cls, group: Group, topics: Topics) -> GroupPositions:
@@ -49,6 +45,8 @@ class GroupUse(NamedTuple):
 
     topic_ids: Set[bytes]
     used_ms: int
+    finished: Mapping[Partition, int] = MappingProxyType({})
+    """How many records a share group has finished beyond its position in each partition."""
 
     @classmethod
     def of(cls, group: Group, topics: Topics) -> GroupUse:
@@ -105,7 +103,7 @@ class LagTracker:
         for partition, offset in group.offsets.items():
             if (held := ranges.get(partition)) is None:
                 continue
-            lag = max(0, held.end - max(held.start, offset + group.finished.get(partition, 0)))
+            lag = max(0, held.end - max(held.start, offset + use.finished.get(partition, 0)))
             is_due = lag and (partition[0] in use.topic_ids or not group.members)
             stalled_s = now_s - self._stalled_since(group.name, partition, offset, now_s) if is_due else 0.0
             records, longest_s = topics.get(partition[0], (0, 0.0))

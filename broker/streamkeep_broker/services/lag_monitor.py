@@ -74,22 +74,19 @@ class LagMonitor:
                 for each in shard.store.groups
                 if not each.share_group and each.kind is not GroupKind.SHARE
             )
-            positions += (
-                (self._share_positions(each), GroupUse.of(each.group, topics))
-                for each in shard.queues
-                if each.definition.share_group
-            )
+            positions += (self._share_positions(each) for each in shard.queues if each.definition.share_group)
             await asyncio.sleep(0)
         return positions
 
-    def _share_positions(self, queue: HostedQueue) -> GroupPositions:
+    def _share_positions(self, queue: HostedQueue) -> tuple[GroupPositions, GroupUse]:
         name, state, unfinished = queue.definition.share_group, queue.state, unfinished_counts(queue)
         offsets, finished = {}, {}
         for number, cursor in state.cursors.items():
             partition = state.header.topic_id, number
             offsets[partition] = state.lowest_unfinished(number)
             finished[partition] = cursor.offset - offsets[partition] - unfinished[number]
-        return GroupPositions(name, self._share_members.get(name, 0), offsets, finished)
+        use = GroupUse.of(queue.group, self._host.topics)._replace(finished=finished)
+        return GroupPositions(name, self._share_members.get(name, 0), offsets), use
 
     async def _count_share_members(self) -> None:
         """Ask the hosts of the share groups that have queues here. Without an answer, a count stays."""

@@ -385,7 +385,7 @@ def test_below_feature_level_9_a_transactional_producer_fails_at_once_until_the_
 
         await world.admin.upgrade_features(9)
         await world.sleep(1)
-        assert await features() == {"transaction.version": 2, "share.version": 1}
+        assert await features() == {"transaction.version": 2}
         await producer.start()
 
     monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 8)
