@@ -12,6 +12,7 @@ import os
 import signal
 import subprocess
 from contextlib import ExitStack
+from statistics import median
 from typing import NamedTuple
 
 from tests.bench.__main__ import WORK
@@ -22,6 +23,8 @@ from tests.bench.peers.streamkeep import Streamkeep
 
 RATES = "250,500,750,1000,1500,2000,10000"
 WARM_S = 5
+RESUME_S = 1
+"""The warm-up of later rounds, which use the same clients and topic."""
 KAFKA_WARM_RATE = 2_000
 P99_LIMIT_MS = 100
 
@@ -43,6 +46,12 @@ class Result(NamedTuple):
     @property
     def is_prompt(self):
         return not self.missing and self.p99_ms < P99_LIMIT_MS
+
+
+def median_of(rounds):
+    """Each figure's median. Records that are missing in any round count."""
+    medians = Result(*map(median, zip(*rounds, strict=True)))
+    return medians._replace(rate=rounds[0].rate, missing=sum(each.missing for each in rounds))
 
 
 def run_driver(system, driver, *arguments):
@@ -78,7 +87,9 @@ def measure(name, system, rates, arguments):
             print(f"warming Kafka up for {arguments.kafka_warm_up} s", flush=True)
             list(run_phases(system, [(KAFKA_WARM_RATE, 0, arguments.kafka_warm_up)]))
         for rate in rates:
-            results += run_phases(system, [(rate, WARM_S, arguments.seconds)])
+            warm_ups_s = [WARM_S] + [RESUME_S] * (arguments.rounds - 1)
+            phases = [(rate, warm_s, arguments.seconds) for warm_s in warm_ups_s]
+            results.append(median_of(list(run_phases(system, phases))))
             print(f"{name:10} {results[-1]}", flush=True)
         for _ in ("warm-up", "measured"):
             [waits] = run_driver(system, "fleet_waits.py")
@@ -115,7 +126,8 @@ def summarize(results):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rates", default=RATES, help="records per second, separated by commas")
-    parser.add_argument("--seconds", type=int, default=20, help="the measured time at each rate")
+    parser.add_argument("--seconds", type=int, default=20, help="the measured time of a round")
+    parser.add_argument("--rounds", type=int, default=1, help="report the medians of so many at each rate")
     parser.add_argument(
         "--peers", default="release,kafka", choices=["release,kafka", "release", "kafka", "none"]
     )
