@@ -34,12 +34,14 @@ from tests.support.processes.cluster import Cluster
 
 SDK = (
     "streamkeep",
+    "streamkeep.backup",
     "streamkeep.blocking",
     "streamkeep.connect",
     "streamkeep.connect.testing",
     "streamkeep.errors",
     "streamkeep.mirror",
     "streamkeep.otel",
+    "streamkeep.security",
     "streamkeep.serializers",
     "streamkeep.serializers.protobuf",
     "streamkeep.serializers.pydantic",
