@@ -56,8 +56,10 @@ async def deliver(request, cluster, registry, tmp_path):
         (["id name ssn"], "code id name", "code"),
         (["id ssn name"], "id note tax name", "tax"),
         (["id name ssn", "ssn year wage employer"], "id name tax", "tax"),
+        (["id name ssn city zip phone"], "id name SSN", "SSN"),
+        (["id first last ssn"], "CUSTNO FNAME LNAME S_S_N ZIP", "S_S_N"),
     ],
-    ids=["case", "moved", "sorted", "beside a new column", "after another kind"],
+    ids=["case", "moved", "sorted", "beside a new column", "after another kind", "narrower", "all renamed"],
 )
 async def test_a_renamed_column_is_never_published(deliver, before, after, new):
     await deliver(*before)
@@ -83,6 +85,15 @@ async def test_other_changes_stop_nothing(deliver, layouts):
     assert len(rows) == len(layouts) and "clear ssn" not in str(rows)
 
 
-async def test_a_new_column_in_another_place_gets_a_notice(deliver, caplog):
-    assert len(await deliver("id ssn name", "id name note")) == 2
+async def test_another_hidden_column_does_not_conceal_a_respelled_one(deliver):
+    await deliver("id ssn name city", fields=["ssn", "email"])
+    with pytest.raises(Refused, match="'SSN'"):
+        await deliver("id email name city SSN", fields=["ssn", "email"])
+
+
+@pytest.mark.parametrize(
+    "other_kinds", [[], ["year wage employer note"]], ids=["alone", "after another kind"]
+)
+async def test_a_new_column_in_another_place_gets_a_notice(deliver, caplog, other_kinds):
+    assert len(await deliver(*other_kinds, "id ssn name", "id name note")) == len(other_kinds) + 2
     assert "['note']" in caplog.text

@@ -26,7 +26,9 @@ def remembered(earlier: Sequence[Layout], layout: Layout) -> list[Layout]:
 def likely_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> Iterator[Escape]:
     """Yield each absent hidden column with the new ones that have its place, or a name like its own."""
     versions = [each for each in earlier if _is_same_kind(rules, each, layout)]
-    new = [it for it in layout if it not in rules.harmless and not any(it in each for each in versions)]
+    new = _new_columns(rules, versions, layout)
+    absent = {_letters(it): it for each in earlier for it in each if it in rules.hidden and it not in layout}
+    yield from (Escape(absent[_letters(it)], it) for it in new if _letters(it) in absent)
     for before in versions if new else ():
         yield from (each for each in rules.escapes(before, layout) if each.new in new)
         for old in _vanished(rules, before, layout):
@@ -36,9 +38,14 @@ def likely_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout)
 
 def possible_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:
     """Return the new columns for each absent hidden one, which nothing else links to them."""
-    new = [it for it in layout if it not in rules.harmless and not any(it in each for each in earlier)]
-    similar = (each for each in earlier if len(each) == len(layout) or _is_same_kind(rules, each, layout))
+    versions = [each for each in earlier if _is_same_kind(rules, each, layout)]
+    similar = [each for each in earlier if len(each) == len(layout) or each in versions]
+    new = _new_columns(rules, versions or similar, layout)
     return {old: new for before in similar for old in _vanished(rules, before, layout)} if new else {}
+
+
+def _new_columns(rules: FieldRules, versions: Sequence[Layout], layout: Layout) -> list[str]:
+    return [it for it in layout if it not in rules.harmless and not any(it in each for each in versions)]
 
 
 def _vanished(rules: FieldRules, before: Layout, after: Layout) -> list[str]:
@@ -63,6 +70,10 @@ def _in_place_of(name: str, before: list[str], after: list[str]) -> list[str]:
         return after
     changes = SequenceMatcher(None, before, after, autojunk=False).get_opcodes()
     return next(after[first:last] for _, start, end, first, last in changes if name in before[start:end])
+
+
+def _letters(name: str) -> str:
+    return "".join(filter(str.isalnum, name.casefold()))
 
 
 def _words(name: str) -> set[str]:
