@@ -70,6 +70,8 @@ class Ledger:
         self.owed = {}
         self.skips = set()
         self.held = set()
+        self.gaps = set()
+        """The partitions that have given up offsets, in which the two clusters may differ."""
 
     def of(self, topic):
         return [each for each in self.entries.values() if each.topic == topic]
@@ -125,6 +127,8 @@ class Ledger:
         """These offsets may be gone, although the applications may have seen them."""
         entries = [each for each in self._present(self.of(topic)) if _lies_in(each, partition, offsets)]
         self.change(entries, fate=Fate.DOUBTFUL, lingers=True, may_return=True)
+        if offsets:
+            self.gaps.add((topic, partition))
 
     def excuse(self, application, partition, offsets):
         """The application may skip these orders, or handle them again."""

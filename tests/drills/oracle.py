@@ -291,6 +291,14 @@ def warned(command, lacking, told):
             yield f"`{command}` does not warn that its topics lack {each}"
 
 
+def explains(ledger, finding):
+    """Whether an earlier accident explains an error of `mirror drill`."""
+    if finding["code"] == "records-differ":
+        return (finding["topic"], finding["partition"]) in ledger.gaps
+    # A rule that was revoked while the link was down stays in the standby, as documented.
+    return finding["code"] == "acl-extra"
+
+
 def left_out(command, pattern, topics):
     """A command never widens its selection."""
     if wrong := sorted(fnmatch.filter(topics, pattern)):

@@ -28,9 +28,8 @@ def rehearse(drill):
     before = shop.configuration() | shop.identities()
     answer = operator.ask(*operator.mirror("mirror drill"))
     drill.require(oracle.unchanged("mirror drill", before, shop.configuration() | shop.identities()))
-    errors = {each["code"] for each in answer.details if each["severity"] == "error"}
-    # A rule that was revoked while the link was down stays in the standby, as documented.
-    if answer.code and errors != {"acl-extra"}:
+    errors = [each for each in answer.details if each["severity"] == "error"]
+    if answer.code and not (errors and all(oracle.explains(drill.ledger, each) for each in errors)):
         drill.note([f"`mirror drill` fails: {answer.text}"])
     lacking = {operator.selection.lacks} - {None, SCHEMAS}  # Schemas are left out only by their name.
     drill.note(oracle.warned("mirror drill", lacking, answer.statements))

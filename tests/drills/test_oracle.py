@@ -74,6 +74,16 @@ def test_only_the_offsets_that_were_given_up_may_be_gone():
     assert "are missing" in look(ledger)
 
 
+def test_a_mirror_may_differ_only_in_a_partition_that_gave_up_offsets():
+    ledger, finding = Ledger(), {"code": "records-differ", "topic": "orders", "partition": 0}
+    ledger.give_up("orders", 0, range(0))
+    assert not oracle.explains(ledger, finding)
+    ledger.give_up("orders", 0, range(2))
+    assert oracle.explains(ledger, finding)
+    assert not oracle.explains(ledger, finding | {"partition": 1})
+    assert not oracle.explains(ledger, finding | {"code": "queue-differs"})
+
+
 def test_what_one_bucket_has_lost_may_return_from_the_mirror_unless_it_was_deleted():
     order = write(ledger := Ledger(), "orders")
     ledger.give_up("orders", 0, range(2))
