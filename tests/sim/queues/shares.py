@@ -43,6 +43,17 @@ QUEUE = share_queue_name(GROUP, TOPIC)
 PARTITIONS, CONSUMERS, BATCHES = 2, 3, 12
 LIMIT, LOCK_S, DRAIN_S = 4, 2, 120
 SETTINGS = LISTENER | {"kafka_share_delivery_limit": str(LIMIT), "kafka_share_record_lock_ms": f"{LOCK_S}000"}
+ACTIONS = {
+    "fetch": 5,
+    "commit": 3,
+    "split": 5,
+    "renew": 1,
+    "stall": 1,
+    "close": 1,
+    "vanish": 1,
+    "reconnect": 1,
+}
+"""What a consumer does with its records, by weight."""
 EXPECTED_ERRORS = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.INVALID_RECORD_STATE,
@@ -117,17 +128,15 @@ class Shares:
         for attempt in count():
             partitions = rng.sample(range(PARTITIONS), rng.randint(1, PARTITIONS) if number else PARTITIONS)
             with suppress(OSError):
-                client = self._connect(rng.choice(list(self._world.brokers)))
+                client = self._connect(broker := rng.choice(list(self._world.brokers)))
+                session = RawSession(client, GROUP, f"{number}-{attempt // 2}", {self._topic_id: partitions})
                 try:
-                    await self._use(
-                        RawSession(client, GROUP, f"{number}-{attempt // 2}", {self._topic_id: partitions}),
-                        rng,
-                    )
+                    await self._use(session, broker, rng)
                 finally:
-                    await client.close()
+                    await session.client.close()
             await asyncio.sleep(0.2)
 
-    async def _use(self, session, rng):
+    async def _use(self, session, broker, rng):
         pending = {}
         while True:
             records = await self._fetch(session, pending, rng.choice((3, 8, 20)))
@@ -135,13 +144,14 @@ class Shares:
             if not records:
                 continue
             await asyncio.sleep(0 if self._world.is_healed else rng.uniform(0, 0.6))
-            action = rng.choices(
-                ("fetch", "commit", "split", "renew", "stall", "close", "vanish"), (5, 3, 5, 1, 1, 1, 1)
-            )[0]
+            (action,) = rng.choices(list(ACTIONS), ACTIONS.values())
             if action == "vanish":
                 return
             if action == "stall":
                 await asyncio.sleep(LOCK_S)
+            elif action == "reconnect":  # As Kafka's clients do, it tries to continue the session.
+                await session.client.close()
+                session.client = self._connect(broker)
             elif action == "renew":
                 await self._acknowledge(session, dict.fromkeys(records, RENEW))
             elif action == "split":
