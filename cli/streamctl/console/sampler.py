@@ -117,47 +117,51 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     running = [each.group for each in listed if each.members]
     infos = (await admin.describe_groups(running)).succeeded if running else {}
     commits = (await admin.list_group_offsets([each.group for each in listed])).succeeded
-    for each in listed:  # A share group reads the topics of its queues.
-        if each.share_group in commits:
-            commits[each.share_group] |= commits.get(each.group, {})
+    queues = await _share_queues(cluster, listed)
     counts = {topic.name: len(topic.partitions) for topic in reading.state.topics}
     views = [
         _view(
-            infos.get(each.group) or GroupInfo(group=each.group, state=each.state), offsets, counts, reading
+            infos.get(each.group) or GroupInfo(group=each.group, state=each.state),
+            offsets,
+            queues.get(each.group, ()),
+            counts,
+            reading,
         )
         for each in without_share_queues(listed)
         if (offsets := commits.get(each.group)) is not None
     ]
-    views = await _without_trailing_markers(cluster, views, reading)
-    views = await _with_share_lags(cluster, views, listed)
-    return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits))
-
-
-async def _with_share_lags(
-    cluster: Cluster, views: Sequence[GroupView], listed: Sequence[GroupListing]
-) -> list[GroupView]:
-    """Count only the unfinished records as the lag of a share group."""
-    queues: dict[str, list[QueueInfo]] = {each.group: [] for each in listed if is_share_group(each)}
-    for info in await describe_queues(cluster, [each.group for each in listed if each.share_group in queues]):
-        queues[info.definition.share_group].append(info)
-    return [
+    views = [
         GroupView(it.info, share_lags(it.partitions, queues[it.info.group]))
         if it.info.group in queues
         else it
-        for it in views
+        for it in await _without_trailing_markers(cluster, views, reading)
     ]
+    return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits))
 
 
-def _view(info: GroupInfo, commits: Commits, counts: Mapping[str, int], reading: Reading) -> GroupView:
+async def _share_queues(cluster: Cluster, listed: Sequence[GroupListing]) -> dict[str, list[QueueInfo]]:
+    """Return the queues of each share group."""
+    queues: dict[str, list[QueueInfo]] = {each.group: [] for each in listed if is_share_group(each)}
+    for info in await describe_queues(cluster, [each.group for each in listed if each.share_group in queues]):
+        queues[info.definition.share_group].append(info)
+    return queues
+
+
+def _view(
+    info: GroupInfo,
+    commits: Commits,
+    queues: Sequence[QueueInfo],
+    counts: Mapping[str, int],
+    reading: Reading,
+) -> GroupView:
     """Compute a group's lag from its committed offsets and the partition leaders' offsets.
 
-    Like `describe_group`, this covers all partitions of the topics that the group reads or has committed
-    offsets for.
+    Like `describe_group`, this covers all partitions of the topics that the group reads, or has committed
+    offsets or a queue for.
     """
+    topics = {each.topic for each in (*assigned_to(info), *commits)} | {it.definition.topic for it in queues}
     lags = []
-    for topic in sorted(
-        {each.topic for each in (*assigned_to(info), *commits) if not each.topic.startswith(INTERNAL_PREFIX)}
-    ):
+    for topic in sorted(each for each in topics if not each.startswith(INTERNAL_PREFIX)):
         for name in (TopicPartition(topic, number) for number in range(counts.get(topic, 0))):
             commit, leader = commits.get(name), reading.leaders.get(name)
             offsets = (None, None) if leader is None else (leader.log_start_offset, leader.high_watermark)

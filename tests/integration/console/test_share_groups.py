@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from streamkeep import blocking, testing
+from streamkeep import Admin, blocking, testing
 from tests.integration.console.test_health import streamctl, words
 from tests.support.console import Visitor, running_console, wait_until
 
@@ -60,6 +60,19 @@ def lags(cluster):
         (it["topic"], it["committed"], it["lag"])
         for it in data(cluster, "group", "lag", "senders")["partitions"]
     ]
+
+
+def test_the_console_shows_the_lag_before_the_queues_have_committed_offsets(cluster, monkeypatch):
+    async def without_offsets(admin, groups, real=Admin.list_group_offsets):
+        found = await real(admin, groups)
+        for offsets in found.succeeded.values():
+            offsets.clear()
+        return found
+
+    monkeypatch.setattr(Admin, "list_group_offsets", without_offsets)
+    with running_console(cluster.bootstrap) as running:
+        page = words(Visitor.by_link(running.console.link.url).get("/groups"))
+    assert "1 consumer group with 2 records left" in page
 
 
 def test_a_share_group_is_shown_with_its_queues_and_can_be_reset_and_deleted(cluster):
