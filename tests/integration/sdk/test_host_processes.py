@@ -266,7 +266,7 @@ def test_a_fork_waits_for_a_thread_that_loads_certificates(stored_by, client):
 import ssl
 from streamkeep_common.seams.tls.building import tls_context
 from streamkeep_common.seams.tls.files import Tls
-loading, forking, loaded = threading.Event(), threading.Event(), threading.Event()
+loading, forking, loaded, forked = (threading.Event() for _ in range(4))
 
 def load(context, real=ssl.SSLContext.load_default_certs):
     loading.set(), forking.wait(), real(context), loaded.set()
@@ -277,8 +277,12 @@ def child():
 
 ssl.SSLContext.load_default_certs = load
 os.register_at_fork(before=forking.set)
-threading.Thread(target=lambda: {client}).start()
+# The thread outlives the fork, because OpenSSL also takes a lock when a thread ends.
+threading.Thread(target=lambda: ({client}, forked.wait())).start()
 loading.wait()
-in_child(child)
+try:
+    in_child(child)
+finally:
+    forked.set()
 """
     assert stored_by(program) == []
