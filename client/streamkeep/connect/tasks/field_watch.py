@@ -37,6 +37,10 @@ class HasColumns(ABC):
     @abstractmethod
     def columns_of(self, records: Sequence[Record]) -> Iterable[Columns]: ...
 
+    @abstractmethod
+    async def columns_before(self, offset: Any) -> Iterable[Columns]:
+        """Return the columns of the records up to this offset, oldest first, as far as they are known."""
+
 
 class FieldWatch:
     """Sees a task's records before its transforms do. `topics` lists all topics of the connector's input."""
@@ -52,6 +56,20 @@ class FieldWatch:
         self._topics = topics
         self._checked: set[Columns] = set()
         self._has_sampled = False
+
+    async def recall(self, source: HasColumns, offset: Any) -> None:
+        """Learn what the source read before it stored any columns. That is published, so it stops nothing."""
+        store = columns_store(self._context)
+        if not self._rules.hidden or await store.read(isolation="read_uncommitted"):
+            return
+        stored: dict[OffsetKey, Any] = {}
+        for each in dict.fromkeys(await source.columns_before(offset)):
+            if len(each.types) <= _MAX_COLUMNS:
+                known = stored.setdefault((each.topic, ""), {"types": {}, "matched": [], "layouts": []})
+                await self._report_possible_renames(each, known["layouts"])
+                known["layouts"] = remembered(known["layouts"], dict(each.types))
+        if stored:
+            await store.write(stored)
 
     async def check(self, records: Sequence[Record], layouts: Iterable[Columns]) -> None:
         """Post notices, or raise Refused. `layouts` are those of the records whose columns are known."""
@@ -77,7 +95,8 @@ class FieldWatch:
             if each.table:
                 _refuse(each, self._rules.escapes(known["types"], types))
             else:
-                await self._check_layout(each, earlier)
+                _refuse(each, likely_renames(self._rules, earlier, types))
+                await self._report_possible_renames(each, earlier)
             stored[key] = {
                 "types": types,
                 "matched": sorted(self._rules.named & {*known["matched"], *types, *each.aliases}),
@@ -87,8 +106,7 @@ class FieldWatch:
             await store.write(changed)
         await self._report_unmatched(stored)
 
-    async def _check_layout(self, columns: Columns, earlier: Sequence[Layout]) -> None:
-        _refuse(columns, likely_renames(self._rules, earlier, dict(columns.types)))
+    async def _report_possible_renames(self, columns: Columns, earlier: Sequence[Layout]) -> None:
         for old, new in possible_renames(self._rules, earlier, dict(columns.types)).items():
             if old not in columns.aliases:
                 await self._context.notices.post(

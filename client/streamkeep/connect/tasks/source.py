@@ -105,6 +105,8 @@ class PartReader:
         stored = await self._runtime.offsets.read()
         self._stored = {key: value for key, value in stored.items() if key[0] == self._part}
         self._progress.offset = self._stored.get((self._part,))
+        if self._stored and isinstance(self._source, HasColumns):
+            await self._fields.recall(self._source, self._offset_of(self._stored))
         await self._dead_letters.create_topic()
         for topic in await self._source.initial_topics():
             await self._output.prepare(self._progress.context.routed(topic), topic)

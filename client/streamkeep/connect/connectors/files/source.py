@@ -15,6 +15,7 @@ import msgspec
 from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec, Unavailable
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
+from streamkeep.connect.connectors.files.reading.earlier_columns import earlier_columns
 from streamkeep.connect.connectors.files.reading.listing import File, Selection, format_by_name
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
@@ -107,6 +108,13 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         for (_, name), record in {each.headers[0]: each for each in records}.items():
             if record.value and (self.format or format_by_name(name.decode())) in ("csv", "parquet"):
                 yield Columns(self.topic, tuple((each, "") for each in decode_object(record.value)))
+
+    async def columns_before(self, offset: Offset) -> list[Columns]:
+        """Return the columns of the CSV and Parquet files of which rows have been read."""
+        self._require_path()
+        files, _ = await asyncio.to_thread(self._list)
+        found = await asyncio.to_thread(earlier_columns, files, msgspec.convert(offset, dict[str, Progress]))
+        return [Columns(self.topic, tuple((each, "") for each in names)) for names in found]
 
     async def initial_topics(self) -> list[str]:
         """Return the configured topic, so that it is created even before the first file appears."""
