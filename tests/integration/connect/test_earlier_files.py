@@ -8,26 +8,31 @@ import pyarrow.parquet as pq
 import pytest
 
 from streamkeep.connect import Refused, testing
+from tests.support.waiting import until
 
+MASK = {"transform": {"type": "mask", "fields": ["ssn"]}}
 WRITERS = {"csv": pyarrow.csv.write_csv, "parquet": pq.write_table}
 both_formats = pytest.mark.parametrize("kind", WRITERS)
 
 
 @pytest.fixture
-async def deliver(cluster, tmp_path, kind):
+async def definition(cluster, tmp_path):
+    topic = await cluster.topic(partitions=1)
+    config = {"path": str(tmp_path), "topic": topic, "settle_seconds": 0}
+    return {"name": topic, "connector": "files", "config": config}
+
+
+@pytest.fixture
+def deliver(cluster, definition, tmp_path, kind):
     """Add a file for each list of columns, and run the connector. Without a mask, it stores no columns."""
-    topic, numbers = await cluster.topic(partitions=1), count()
+    numbers = count()
 
     async def run(*layouts, masks=True, rows=1):
         for names in layouts:
             table = pa.table({each: [f"clear {each}"] for each in names.split()})
             WRITERS[kind](table[:rows], tmp_path / f"{next(numbers)}.{kind}")
-        config = {"path": str(tmp_path), "topic": topic, "settle_seconds": 0}
-        mask = {"transform": {"type": "mask", "fields": ["ssn"]}} if masks else {}
-        await testing.run_once(
-            cluster.bootstrap, {"name": topic, "connector": "files", "config": config} | mask
-        )
-        return await cluster.records(topic)
+        await testing.run_once(cluster.bootstrap, definition | (MASK if masks else {}))
+        return await cluster.records(definition["name"])
 
     return run
 
@@ -69,3 +74,25 @@ async def test_the_header_of_a_file_that_was_removed_since_the_last_run_is_known
     (tmp_path / "0.csv").unlink()
     with pytest.raises(Refused, match="'tax'"):
         await deliver("id name tax")
+
+
+@both_formats
+async def test_a_field_of_an_earlier_file_is_not_reported_as_lacking(deliver, caplog):
+    await deliver("id name ssn", masks=False)
+    assert len(await deliver("id name")) == 2
+    assert "do not have" not in caplog.text
+
+
+@both_formats
+async def test_files_that_are_mounted_after_the_start_are_known(
+    deliver, cluster, definition, tmp_path, tmp_path_factory, kind
+):
+    await deliver("id name ssn", masks=False)
+    volume = tmp_path_factory.mktemp("volume")
+    (tmp_path / f"0.{kind}").rename(volume / f"0.{kind}")
+    WRITERS[kind](pa.table({"id": [1], "name": ["a"], "tax": ["b"]}), volume / f"1.{kind}")
+    async with testing.running(cluster.bootstrap, definition | MASK) as run:
+        await until(lambda: any(each.details.get("files") == 0 for each in run.statuses))
+        volume.rename(tmp_path)
+        await run.wait_for("refused")
+    assert len(await cluster.records(definition["name"])) == 1

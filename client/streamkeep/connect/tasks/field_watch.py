@@ -68,6 +68,7 @@ class FieldWatch:
                 known = stored.setdefault((each.topic, ""), {"types": {}, "matched": [], "layouts": []})
                 await self._report_possible_renames(each, known["layouts"])
                 known["layouts"] = remembered(known["layouts"], dict(each.types))
+                known["matched"] = sorted(self._rules.named & {*known["matched"], *dict(each.types)})
         if stored:
             await store.write(stored)
 

@@ -85,6 +85,7 @@ class PartReader:
         self._dead_letters = DeadLetters(runtime.definition, progress.context, producer)
         self._fields = FieldWatch(factory.transforms, progress.context, source.initial_topics)
         self._stored: dict[OffsetKey, Any] = {}
+        self._has_written = False
         self._transaction: Transaction[bytes, bytes] | None = None
         self._offsets: dict[OffsetKey, Any] = {}
         """The source offsets to commit with the open transaction."""
@@ -105,11 +106,14 @@ class PartReader:
         stored = await self._runtime.offsets.read()
         self._stored = {key: value for key, value in stored.items() if key[0] == self._part}
         self._progress.offset = self._stored.get((self._part,))
-        if self._stored and isinstance(self._source, HasColumns):
-            await self._fields.recall(self._source, self._offset_of(self._stored))
+        await self._recall_columns()
         await self._dead_letters.create_topic()
         for topic in await self._source.initial_topics():
             await self._output.prepare(self._progress.context.routed(topic), topic)
+
+    async def _recall_columns(self) -> None:
+        if self._stored and isinstance(self._source, HasColumns):
+            await self._fields.recall(self._source, self._offset_of(self._stored))
 
     async def _read_to_end(self) -> None:
         offset = json.loads(json.dumps(self._offset_of(self._stored))) if self._stored else None
@@ -129,6 +133,9 @@ class PartReader:
             raise Refused("the source ended after a partial batch; its last batch must not be partial")
 
     async def _write(self, batches: Sequence[Batch[Any]]) -> None:
+        if not self._has_written:  # At the start, the input may have been a volume that was not mounted.
+            await self._recall_columns()
+            self._has_written = True
         transaction = self._transaction = self._transaction or await self._producer.begin_transaction()
         bad = await self._send([record for batch in batches for record in batch.records])
         for batch in batches:
