@@ -21,6 +21,9 @@ def recreate_a_topic(drill):
     }
     with drill.shop.live.connect() as admin:
         admin.create_topic("visits", partitions=drill.ledger.facts["partitions", "visits"], settings=settings)
+    # The new topic takes this cluster's default, whatever the deleted one had.
+    if default := drill.shop.live.coordinator_flags.get("default-min-insync-replicas"):
+        drill.ledger.alternatives["min_insync_replicas", "visits"].add(default)
 
 
 def add_a_partition(drill, topic="orders"):

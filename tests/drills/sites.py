@@ -60,7 +60,7 @@ class Site:
         self.address = defaultdict(reserve_address)
         self.bootstrap = self.address["coordinator-1"]
         self._record_ports = defaultdict(reserve_port)
-        self._home, self._programs, self._coordinator_flags = home, programs, coordinator_flags
+        self._home, self._programs, self.coordinator_flags = home, programs, coordinator_flags
         self._running = {}
 
     @property
@@ -125,7 +125,7 @@ class Site:
             flags["record-port"] = self._record_ports[name]
             flags["listeners.kafka.listen"] = self.address[name, "kafka"]
         else:
-            flags |= COORDINATOR | self._coordinator_flags | {"data-dir": self.folder / name}
+            flags |= COORDINATOR | self.coordinator_flags | {"data-dir": self.folder / name}
             if not self._running:
                 flags["initial-members"] = number_of(name)
         return [word for key, value in flags.items() for word in (f"--{key}", value)]
