@@ -85,7 +85,7 @@ async def test_a_field_of_an_earlier_file_is_not_reported_as_lacking(deliver, ca
 
 @both_formats
 async def test_files_that_are_mounted_after_the_start_are_known(
-    deliver, cluster, definition, tmp_path, tmp_path_factory, kind
+    deliver, cluster, definition, tmp_path, *, tmp_path_factory, kind
 ):
     await deliver("id name ssn", masks=False)
     volume = tmp_path_factory.mktemp("volume")
