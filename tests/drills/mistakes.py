@@ -23,7 +23,10 @@ def recreate_a_topic(drill):
         admin.create_topic("visits", partitions=drill.ledger.facts["partitions", "visits"], settings=settings)
     # The new topic takes this cluster's default, whatever the deleted one had.
     if default := drill.shop.live.coordinator_flags.get("default-min-insync-replicas"):
-        drill.ledger.alternatives["min_insync_replicas", "visits"].add(default)
+        fact = ("min_insync_replicas", "visits")
+        found = drill.shop.configuration()[fact]
+        drill.expect(found == default, f"the new topic's min_insync_replicas is {found}, not {default}")
+        drill.ledger.facts[fact] = default
 
 
 def add_a_partition(drill, topic="orders"):
