@@ -5,7 +5,7 @@ import signal
 from tests.drills import oracle
 from tests.drills.ledger import Fate
 from tests.drills.mistakes import read_in_the_standby
-from tests.drills.programs import now_ms
+from tests.drills.programs import now_ms, wait_for
 from tests.drills.routines import complete_the_link
 from tests.drills.shop import TOPICS
 
@@ -48,6 +48,7 @@ def fail_back(drill):
     backup = drill.operator.ask("backup", "create", site=shop.standby)
     if backup.code and ".diverged" in backup.text:
         drill.note([f"the saved records keep the cluster from being backed up: {backup.text}"])
+    _await_expiry_of_members(drill)
 
 
 def undo_a_failover(drill):
@@ -76,6 +77,15 @@ def _lose_the_live_cluster(drill):
     drill.roll_back(mark)
     operator.perform(*operator.mirror("mirror failover"))
     _move_clients(drill)
+
+
+def _await_expiry_of_members(drill):
+    """Members that died with a cluster block their groups for their session timeout plus the brokers'."""
+    with drill.shop.standby.connect() as admin:
+        if groups := [each.group for each in admin.list_groups() if each.members]:
+            drill.log(f"waiting for the members of {groups} to expire")
+            wait_for(lambda: not any(each.members for each in admin.list_groups()), "members to expire", 1)
+            drill.log("the members have expired")
 
 
 def _move_clients(drill):
