@@ -323,6 +323,20 @@ def test_an_idle_session_leaves_its_queue_and_returns():
     with_group(story)
 
 
+def test_a_session_that_died_with_its_cluster_leaves_its_queue_after_both_session_timeouts():
+    async def story(group):
+        assert await group.session().poll() == []
+        await group.end_broker(1, "kill")
+        await group.world.start_broker(1)
+        assert (await group.admin.describe_queue(QUEUE)).members
+        await asyncio.sleep(8)  # The session's timeout is 6 s, and the broker's is 3 s.
+        assert (await group.admin.describe_queue(QUEUE)).members
+        await asyncio.sleep(2)
+        assert not (await group.admin.describe_queue(QUEUE)).members
+
+    with_group(story)
+
+
 def test_a_kafka_producers_batches_arrive_whole_or_in_parts_with_any_codec():
     async def story(group):
         session = group.session()
