@@ -77,6 +77,19 @@ async def test_the_header_of_a_file_that_was_removed_since_the_last_run_is_known
 
 
 @both_formats
+@pytest.mark.parametrize("fate", ["kept", "removed", "replaced"])
+async def test_an_earlier_file_whose_columns_are_unknown_is_reported(deliver, tmp_path, caplog, kind, fate):
+    await deliver("id name ssn", masks=False)
+    if fate == "removed":
+        (tmp_path / f"0.{kind}").unlink()
+    elif fate == "replaced":
+        WRITERS[kind](pa.table({"other": [1]}), tmp_path / f"0.{kind}")
+    await deliver("employee grade site floor ssn")
+    is_reported = f"the columns of ['0.{kind}'] are unknown" in caplog.text
+    assert is_reported == (kind == "parquet" and fate != "kept")
+
+
+@both_formats
 async def test_a_field_of_an_earlier_file_is_not_reported_as_lacking(deliver, caplog):
     await deliver("id name ssn", masks=False)
     assert len(await deliver("id name")) == 2

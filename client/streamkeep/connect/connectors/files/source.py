@@ -39,6 +39,7 @@ _FORGET_AFTER_S = 300
 editor saves it.
 """
 _NAMES_SHOWN = 10
+_UNKNOWN_COLUMNS = "earlier-columns"
 
 
 @dataclass(kw_only=True)
@@ -113,7 +114,16 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         """Return the columns of the CSV and Parquet files of which rows have been read."""
         self._require_path()
         files, _ = await asyncio.to_thread(self._list)
-        found = await asyncio.to_thread(earlier_columns, files, msgspec.convert(offset, dict[str, Progress]))
+        entries = msgspec.convert(offset, dict[str, Progress])
+        found, unknown = await asyncio.to_thread(earlier_columns, files, entries, self.format)
+        if unknown:
+            await self.context.notices.post(
+                _UNKNOWN_COLUMNS,
+                f"the columns of {unknown[:_NAMES_SHOWN]} are unknown, because those files can no longer be "
+                "read. Check that no masked or dropped column has another name in later files",
+            )
+        else:
+            await self.context.notices.withdraw(_UNKNOWN_COLUMNS)
         return [Columns(self.topic, tuple((each, "") for each in names)) for names in found]
 
     async def initial_topics(self) -> list[str]:

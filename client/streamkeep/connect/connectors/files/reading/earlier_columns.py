@@ -5,26 +5,32 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 
-from streamkeep.connect.connectors.files.reading.listing import File
+from streamkeep.connect.connectors.files.reading.listing import File, format_by_name
 from streamkeep.connect.connectors.files.reading.progress import Progress, match_files
 
 log = logging.getLogger(__name__)
 
 
-def earlier_columns(files: list[File], entries: Mapping[str, Progress]) -> list[tuple[str, ...]]:
-    """Return each distinct list of names, oldest first. Files without rows do not count.
+def earlier_columns(
+    files: list[File], entries: Mapping[str, Progress], fixed_format: str | None
+) -> tuple[list[tuple[str, ...]], list[str]]:
+    """Return each distinct list of column names, oldest first, and the files whose columns are unknown.
 
-    The position in a CSV file includes its header, but a Parquet file must still be among `files`.
+    The position in a CSV file includes its header, but a Parquet file must still be among `files`. Files
+    without rows do not count.
     """
     matched = match_files([each for each in files if each.format == "parquet"], entries)
     parquet_files = {key: file for file, key in matched.items()}
-    found = []
+    found, unknown = [], []
     for key in sorted(entries, key=int):
-        if (table := entries[key].table) and any(table.spellings):
+        entry = entries[key]
+        if (table := entry.table) and any(table.spellings):
             found.append(tuple(filter(None, table.names)))
-        elif key in parquet_files and entries[key].lines:
-            found.append(_parquet_columns(parquet_files[key]))
-    return list(dict.fromkeys(filter(None, found)))
+        elif entry.lines and key in parquet_files and (names := _parquet_columns(parquet_files[key])):
+            found.append(names)
+        elif entry.lines and (fixed_format or format_by_name(entry.name)) == "parquet":
+            unknown.append(entry.name)
+    return list(dict.fromkeys(filter(None, found))), unknown
 
 
 def _parquet_columns(file: File) -> tuple[str, ...]:
