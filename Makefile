@@ -95,7 +95,7 @@ trial: $(NAME) ## Run a long trial (NAME)
 # WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs,
 # mirroring, backups, registry, restores, tiers or full-disks. Without it, the worlds share the seeds.
 sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one SEED
-	@$(BIN)/python -m tests.sim $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
+	@$(BIN)/python -m tests.simulator $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 
 # Everything runs on the newest supported PostgreSQL, and then the source's tests run on the oldest.
 connectors: setup ## Test the connectors against PostgreSQL and S3 servers; needs micromamba (ONLY)
@@ -113,10 +113,10 @@ kafka-tools: setup ## Run Kafka's tools, kcat and frameworks against the Kafka p
 # Without KUBECONFIG it creates a cluster, which needs root, Debian 12, cgroup v1 and micromamba.
 # TRIALS is all or a comma-separated list. STRICT=1 fails if a stall exceeds its limit.
 kubernetes: setup ## Test the manifests and the chart on Kubernetes (TRIALS, STRICT, KUBECONFIG)
-	@$(BIN)/python -m tests.kubernetes
+	@$(BIN)/python -m tests.trials.kubernetes
 
 clean: ## Remove .venv/ and all caches
-	rm -rf $(VENV) .bench .jars dist site tests/interop/go/streamkeepv1 tests/interop/node/node_modules tests/acceptance/gateway/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf $(VENV) .bench .jars dist site tests/trials/interop/go/streamkeepv1 tests/trials/interop/node/node_modules tests/trials/gateway/node/node_modules tests/ecosystem/trial/node/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 include scripts/release.mk tests/bench/benchmarks.mk tests/trials.mk

@@ -45,7 +45,9 @@ STEPS = (
     Step("check", "make check", is_essential=True),
     Step("quick", f"{PYTEST} -n auto --suite quick", ("install", "check")),
     # `make kubernetes` then finds every layer in the cache.
-    Step("image", ".venv/bin/python -m tests.kubernetes.image", ("install", "check"), is_background=True),
+    Step(
+        "image", ".venv/bin/python -m tests.trials.kubernetes.image", ("install", "check"), is_background=True
+    ),
     Step("publishing", "make site dist workflows", ("install", "check"), is_background=True),
     # A test in the background can be kept waiting for minutes.
     Step(

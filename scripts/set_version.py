@@ -24,7 +24,7 @@ FILES = (
     "deploy/k8s/overlays/dev/kustomization.yaml",
     "deploy/k8s/overlays/production/kustomization.yaml",
     "docs/guides/installation.md",
-    "tests/kubernetes/load.yaml",
+    "tests/trials/kubernetes/load.yaml",
 )
 
 

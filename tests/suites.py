@@ -13,16 +13,13 @@ SUITES = {
         "integration/replication/test_killed_leaders.py",
     ),
     "slow": (
-        "acceptance",
         "architecture",
-        "authorization",
         "bench",
         "compat",
-        "drills",
         "integration",
         "property/test_column_types.py",
-        "security",
         "simulated/contracts",
+        "trials",
         # These need Helm, Kustomize, promtool, kcat, zsh or fish.
         "unit/broker/kafka/test_record_clients.py",
         "unit/cli/test_shells.py",

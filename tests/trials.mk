@@ -6,22 +6,22 @@
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
-	$(BIN)/python -m tests.acceptance.replication.history $(or $(MINUTES),5) $(or $(FAULTS),all) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.replication.history $(or $(MINUTES),5) $(or $(FAULTS),all) $(or $(SEED),1)
 
 endurance: setup ## Hours of light traffic with default settings, and the servers' memory and open files (MINUTES)
-	@$(BIN)/python -m tests.acceptance.endurance $(or $(MINUTES),120)
+	@$(BIN)/python -m tests.trials.endurance $(or $(MINUTES),120)
 
 # ONLY is any of moves, restarts, backup, replay, mirror, compacted, streams and queue. SCALE is 0.1,1 by default.
 size: setup ## Long operations on gigabytes with default settings; needs 24 GB of disk (ONLY, SCALE, CHECKOUT)
-	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.acceptance.size $(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE))
+	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.trials.size $(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE))
 
 # RATE is the sustainable rate, which `make bench ONLY=fleet` finds.
 overload: setup ## Five times the sustainable rate, beside busy neighbors (RATE, DURATION, NEIGHBORS=none)
-	$(BIN)/python -m tests.acceptance.overload $(if $(RATE),--rate $(RATE)) $(if $(DURATION),--seconds $(DURATION)) $(if $(filter none,$(NEIGHBORS)),--alone)
+	$(BIN)/python -m tests.trials.overload $(if $(RATE),--rate $(RATE)) $(if $(DURATION),--seconds $(DURATION)) $(if $(filter none,$(NEIGHBORS)),--alone)
 
 failover: setup ## How long writes pause when a server dies, hangs or leaves (ROUNDS, PEER=kafka or release)
-	$(BIN)/python -m tests.acceptance.quorum.failover $(ROUNDS)
-	PEER=$(PEER) $(BIN)/python -m tests.acceptance.replication.failover $(ROUNDS)
+	$(BIN)/python -m tests.trials.quorum.failover $(ROUNDS)
+	PEER=$(PEER) $(BIN)/python -m tests.trials.replication.failover $(ROUNDS)
 	$(BIN)/python -m tests.bench.metadata_rate
 
 # A seed of these tests cuts the power before every disk operation in turn, so they take SWEEPS instead of SEEDS.
@@ -31,103 +31,103 @@ crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS,
 	SEEDS=$(or $(SWEEPS),10) $(PYTEST) --timeout 3600 $(SWEEPING)
 
 disks: setup ## Power cuts, I/O errors, late mounts and full disks on ext4 and XFS; needs root (FAULTS, SEED, PEER=release)
-	PEER=$(PEER) $(BIN)/python -m tests.acceptance.disks $(or $(FAULTS),50) $(or $(SEED),1)
+	PEER=$(PEER) $(BIN)/python -m tests.trials.disks $(or $(FAULTS),50) $(or $(SEED),1)
 
 backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
 	tests/connectors/servers.sh
-	$(BIN)/python -m tests.acceptance.backup $(RECORDS)
+	$(BIN)/python -m tests.trials.backup $(RECORDS)
 
 # ONLY is alone, careless or pairs. PART is a share such as 2/8. CHECKOUT is another checkout after `make setup`.
 drills: setup ## A shop that uses every feature, through every procedure (ONLY, PART, STEPS, SEED, BROKERS, CHECKOUT)
-	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.drills --seed $(or $(SEED),1) $(if $(ONLY),--only $(ONLY)) \
+	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.trials.drills --seed $(or $(SEED),1) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(PART),--part $(PART)) $(if $(STEPS),--steps $(STEPS)) $(if $(BROKERS),--brokers $(BROKERS))
 
 growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
-	$(BIN)/python -m tests.acceptance.growth $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.growth $(or $(SEED),1)
 
 upgrade: setup ## A rolling upgrade from the last release under small writes, a rollback, and a raised level (COORDINATORS)
-	$(BIN)/python -m tests.acceptance.upgrade.rolling $(COORDINATORS)
+	$(BIN)/python -m tests.trials.upgrade.rolling $(COORDINATORS)
 
 history: setup ## Linearizability of the quorum under kills, pauses and cut links (MINUTES, SEED)
-	$(BIN)/python -m tests.acceptance.quorum.history $(or $(MINUTES),5) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.quorum.history $(or $(MINUTES),5) $(or $(SEED),1)
 
 damage: setup ## Damage to a minority of the coordinators' directories (CASES, SEED)
-	$(BIN)/python -m tests.acceptance.quorum.damage $(or $(CASES),200) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.quorum.damage $(or $(CASES),200) $(or $(SEED),1)
 
 compaction: setup ## A compacted topic under updates and kills, compared with a model (UPDATES, KEYS, SEED)
-	$(BIN)/python -m tests.acceptance.compaction $(or $(UPDATES),1000000) $(or $(KEYS),10000) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.compaction $(or $(UPDATES),1000000) $(or $(KEYS),10000) $(or $(SEED),1)
 
 # SCALE=0.02 is a short run. ONLY is any of sharing, ordered, long, poison, failing and counting.
 queues: setup ## Work queues while workers, hosts and leaders are killed (SCALE, ONLY)
-	$(BIN)/python -m tests.acceptance.queues $(or $(SCALE),1) $(ONLY)
+	$(BIN)/python -m tests.trials.queues $(or $(SCALE),1) $(ONLY)
 
 groups: setup ## Three group members, of which one is killed and one paused
-	$(BIN)/python -m tests.acceptance.groups
+	$(BIN)/python -m tests.trials.groups
 
 exactly-once: setup ## examples/exactly_once.py while brokers and the program are killed (DURATION, SEED)
-	$(BIN)/python -m tests.acceptance.exactly_once $(or $(DURATION),120) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.exactly_once $(or $(DURATION),120) $(or $(SEED),1)
 
 mirror: setup ## A mirror link while brokers and the link are killed, and a switchover of 100 partitions (ROUNDS, SEED)
-	$(BIN)/python -m tests.acceptance.mirroring.copying $(or $(ROUNDS),2) $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.mirroring.copying $(or $(ROUNDS),2) $(or $(SEED),1)
 
 disaster: setup ## examples/exactly_once.py loses its cluster: failover, failback and switchover under kills (DURATION, NODES)
-	$(BIN)/python -m tests.acceptance.mirroring.disaster $(or $(DURATION),10) $(or $(NODES),3)
+	$(BIN)/python -m tests.trials.mirroring.disaster $(or $(DURATION),10) $(or $(NODES),3)
 
 tier: setup ## Flights in a tiered topic on MinIO, through kills, an outage and damaged objects (FILE, DURATION)
 	tests/connectors/servers.sh
-	$(BIN)/python -m tests.acceptance.tier $(if $(FILE),--file "$(FILE)") --outage $(or $(DURATION),60)
+	$(BIN)/python -m tests.trials.tier $(if $(FILE),--file "$(FILE)") --outage $(or $(DURATION),60)
 
 flights: setup ## A year of flights through six partitions, compared with pandas (FILE)
 	@test -n "$(FILE)" || { echo "usage: make flights FILE=path/to/flights.csv.gz"; exit 2; }
-	$(BIN)/python -m tests.acceptance.flights "$(FILE)"
+	$(BIN)/python -m tests.trials.flights "$(FILE)"
 
 tables: setup ## Flights into pandas, Polars and DuckDB and back, and random predicates (FILE, PREDICATES, SEED)
-	$(BIN)/python -m tests.acceptance.tables $(if $(FILE),--file "$(FILE)") --predicates $(or $(PREDICATES),300) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.tables $(if $(FILE),--file "$(FILE)") --predicates $(or $(PREDICATES),300) --seed $(or $(SEED),1)
 
 column-types: setup ## Random tables by every route in and out, and random queries beside DuckDB (EXAMPLES, SEED)
 	tests/connectors/servers.sh postgresql
-	$(BIN)/python -m tests.acceptance.column_types --examples $(or $(EXAMPLES),2000) --seed $(or $(SEED),0)
+	$(BIN)/python -m tests.trials.column_types --examples $(or $(EXAMPLES),2000) --seed $(or $(SEED),0)
 
 streams-flights: setup ## Flights through a Streams application that is killed and paused (FILE)
-	$(BIN)/python -m tests.acceptance.streams.flights $(if $(FILE),"$(FILE)")
+	$(BIN)/python -m tests.trials.streams.flights $(if $(FILE),"$(FILE)")
 
 streams-soak: setup ## Random Streams topologies under kills, compared with a model (FROM, SEEDS)
-	$(BIN)/python -m tests.acceptance.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
+	$(BIN)/python -m tests.trials.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
 
 streams-differential: setup ## Generated topologies against Kafka Streams' TopologyTestDriver (CASES, FROM)
 	$(BIN)/python -m tests.ecosystem.streams $(or $(CASES),1000) $(or $(FROM),0)
 
 streams-foreign-keys: setup ## Flights joined to changing planes while a process is killed (FILE, PLANES)
-	$(BIN)/python -m tests.acceptance.streams.planes $(if $(FILE),"$(FILE)" $(if $(PLANES),"$(PLANES)"))
+	$(BIN)/python -m tests.trials.streams.planes $(if $(FILE),"$(FILE)" $(if $(PLANES),"$(PLANES)"))
 
 # ONLY is any of gunicorn, gevent, gevent-preloaded, uwsgi, celery, multiprocessing and forks.
 forks: setup ## A producer under servers that fork, and 1,000 forks; needs Debian's uwsgi-plugin-python3 (ONLY, ROUNDS, FORKS)
-	$(BIN)/python -m tests.acceptance.forks $(if $(ONLY),--only $(ONLY)) --rounds $(or $(ROUNDS),5) --forks $(or $(FORKS),1000)
+	$(BIN)/python -m tests.trials.forks $(if $(ONLY),--only $(ONLY)) --rounds $(or $(ROUNDS),5) --forks $(or $(FORKS),1000)
 
 newest-python: ## The demo, the quick suite, forks and consumer loops on the newest Python; needs micromamba (PYTHON_VERSION, SEEDS)
-	tests/acceptance/newest_python.sh $(or $(PYTHON_VERSION),3) $(or $(SEEDS),20)
+	tests/trials/newest_python.sh $(or $(PYTHON_VERSION),3) $(or $(SEEDS),20)
 
 floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that are allowed
-	tests/acceptance/floors.sh
+	tests/trials/floors.sh
 
 installation: dist ## Install from each wheel and from a Git URL outside the checkout, and use both
-	tests/acceptance/installation.sh
+	tests/trials/installation.sh
 
 benchmarks: setup ## Streamkeep's side of every benchmark at a tiny size; needs java, mvn, micromamba and ip
 	tests/connectors/servers.sh
 	$(BIN)/pytest -n auto --dist worksteal -q --durations 5 tests/bench/tiny_trial.py
 
 pinned-seeds: setup ## Seeds of the replication world that once failed
-	$(BIN)/pytest -n auto -q tests/acceptance/pinned_seeds_trial.py
+	$(BIN)/pytest -n auto -q tests/trials/pinned_seeds_trial.py
 
 connect-verify: setup ## connect verify on a large table under a running writer (ROWS)
 	tests/connectors/servers.sh postgresql
-	$(BIN)/python -m tests.acceptance.connect_verify $(or $(ROWS),1000000)
+	$(BIN)/python -m tests.trials.connect_verify $(or $(ROWS),1000000)
 
 migrations: setup ## Migrations of PostgreSQL tables, and log rotations; needs micromamba and logrotate (MIGRATIONS, SEED, CHECKOUT)
 	tests/connectors/servers.sh postgresql
-	$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.acceptance.migrations.database --migrations $(or $(MIGRATIONS),200) --seed $(or $(SEED),1)
-	$(BIN)/python -m tests.acceptance.migrations.rotations
+	$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.trials.migrations.database --migrations $(or $(MIGRATIONS),200) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.trials.migrations.rotations
 
 connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/guides/connect-shop.md
 	tests/connectors/servers.sh
@@ -166,17 +166,17 @@ kafka-debezium: setup ## Two Kafka Connect workers run Debezium on PostgreSQL, t
 	$(BIN)/python -m tests.ecosystem.debezium
 
 security: setup ## The network contract over TLS, rolling restarts and certificate renewal
-	SECURED=1 $(BIN)/pytest -q tests/security/test_rolling_restart.py tests/security/*_trial.py tests/simulated/contracts/test_network_*.py -k secured
+	SECURED=1 $(BIN)/pytest -q tests/integration/security/test_rolling_restart.py tests/integration/security/*_trial.py tests/simulated/contracts/test_network_*.py -k secured
 
 allocations: setup ## Memory that decompression bombs make a broker allocate
-	$(BIN)/pytest -q tests/acceptance/allocation_trial.py
+	$(BIN)/pytest -q tests/trials/allocation_trial.py
 
 gateway: setup ## Node, Go, Java and Chromium behind nginx, while gateways and brokers die; needs micromamba (RECORDS)
-	tests/acceptance/gateway/install.sh trial
-	$(BIN)/python -m tests.acceptance.gateway $(if $(RECORDS),--records $(RECORDS))
+	tests/trials/gateway/install.sh trial
+	$(BIN)/python -m tests.trials.gateway $(if $(RECORDS),--records $(RECORDS))
 
 interop: setup ## Clients in Go, Node and grpcurl, generated from the protos (WRITERS)
-	@$(BIN)/python -m tests.interop $(WRITERS)
+	@$(BIN)/python -m tests.trials.interop $(WRITERS)
 
 fuzz: setup ## All property tests and fuzzers with new inputs (MINUTES, SEED)
 	@$(BIN)/python -m tests.support.fuzz --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
@@ -185,4 +185,4 @@ kafka-fuzz: setup ## Damaged Kafka requests and record batches, in bounded memor
 	@$(BIN)/python -m tests.support.kafka.fuzzer --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
 
 mutants: setup ## Check that the simulation detects deliberately broken code (SEEDS)
-	@$(BIN)/python -m tests.sim.mutants $(if $(SEEDS),--seeds $(SEEDS))
+	@$(BIN)/python -m tests.simulator.mutants $(if $(SEEDS),--seeds $(SEEDS))

@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from tests.sim.mutants import MUTANTS
+from tests.simulator.mutants import MUTANTS
 from tests.support.source import modules, modules_around
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
@@ -39,7 +39,9 @@ def replacements(mutant):
 @cache
 def source_text():
     """The product and the simulator, without the mutants."""
-    simulator = [each for each in modules_around() if re.match(r"tests/sim/(?!.*mutants\.py)", each.name)]
+    simulator = [
+        each for each in modules_around() if re.match(r"tests/simulator/(?!.*mutants\.py)", each.name)
+    ]
     return "\n".join(module.text for module in [*modules(), *simulator])
 
 
@@ -109,7 +111,7 @@ def test_every_name_and_text_that_a_mutant_relies_on_is_in_the_source():
     missing = [
         f"{module.name}:{line} {word}"
         for module in modules_around()
-        if re.fullmatch(r"tests/sim/(.*/)?mutants\.py", module.name)
+        if re.fullmatch(r"tests/simulator/(.*/)?mutants\.py", module.name)
         for line, word in words_in_functions(module.tree)
         if word not in (identifiers if word.isidentifier() else source_text())
         and not all(f'"{suffix}"' in source_text() for suffix in re.findall(r"\.\w+", word) or [word])

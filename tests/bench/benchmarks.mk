@@ -93,10 +93,10 @@ bench-scale: setup ## Costs at the usual size and at ten times that, and their r
 	$(BIN)/python -m tests.bench.scale --size $(or $(SIZE),1) $(ROWS)
 
 bench-memory: setup ## Memory when idle, with 2,000 partitions, and under 200 producers
-	$(BIN)/python -m tests.acceptance.memory
+	$(BIN)/python -m tests.trials.memory
 
 bench-catch-up: setup ## How fast a replica that is 1 GB behind catches up
-	$(BIN)/python -m tests.acceptance.replication.catch_up
+	$(BIN)/python -m tests.trials.replication.catch_up
 
 # Other names for the same benchmarks.
 bench-records bench-transactions: bench-kafka

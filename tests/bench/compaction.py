@@ -20,8 +20,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from streamkeep import Admin, Consumer, Producer, TopicPartition
-from tests.acceptance.replication.pace import PacedWriter, Written
 from tests.support.processes.cluster import Cluster
+from tests.trials.replication.pace import PacedWriter, Written
 
 UPDATES, KEYS, VALUE_BYTES, CHUNK = 1_000_000, 10_000, 100, 10_000
 SETTLE_S, REST_S, POLL_S, WITHIN_S = 1.0, 4.0, 0.1, 120.0

@@ -22,8 +22,8 @@ from streamkeep import Client, Consumer, Producer, QueueConsumer
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep.gateway.v1.gateway_pb2_grpc import GatewayServiceStub
 from streamkeep.testing import Cluster
-from tests.acceptance.gateway.programs import Gateway
 from tests.support.waiting import DEADLINE_S
+from tests.trials.gateway.programs import Gateway
 
 BATCH = 500
 KEYS, VALUES = [b"key-%d" % n for n in range(BATCH)], [b"x" * 100] * BATCH

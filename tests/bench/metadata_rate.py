@@ -30,8 +30,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     DescribeTopicsRequest,
     NewTopic,
 )
-from tests.acceptance.quorum.status import active_id, all_well, quorum_when
 from tests.support.processes.cluster import Cluster
+from tests.trials.quorum.status import active_id, all_well, quorum_when
 
 CLIENTS = 32
 TOPICS = 100

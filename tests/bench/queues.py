@@ -29,7 +29,6 @@ from pathlib import Path
 from statistics import median_low
 
 from streamkeep import Client, QueueConsumer
-from tests.acceptance.queues import Stage, numbered
 from tests.bench.peers.queue_servers import (
     START_TIMEOUT_S,
     celery_worker,
@@ -42,6 +41,7 @@ from tests.bench.peers.queue_servers import (
 from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.processes.cluster import Cluster
 from tests.support.queue_handlers import nothing
+from tests.trials.queues import Stage, numbered
 
 VALUE = b"x" * 100
 PREFETCH = 5_000

@@ -18,11 +18,11 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from tests.acceptance.memory import resident_mib
 from tests.ecosystem.registry import servers
 from tests.ecosystem.trial import apicurio
 from tests.ecosystem.trial.harness import TIMEOUT_S, Process, Trial
 from tests.support.cli.program import STREAMCTL
+from tests.trials.memory import resident_mib
 
 WRITERS = 4
 Launch = Callable[[Trial, str], tuple[Process, str]]

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from streamkeep import Acl
 from streamkeep_common.authorization.terms import OPERATIONS
-from tests.authorization.random_rules import attempts, random_rules
-from tests.authorization.test_acls import authorizer_of
+from tests.integration.authorization.random_rules import attempts, random_rules
+from tests.integration.authorization.test_acls import authorizer_of
 from tests.support.kafka.java import KAFKA, needs_kafka_tools
 
 pytestmark = needs_kafka_tools

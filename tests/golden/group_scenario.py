@@ -27,8 +27,8 @@ from streamkeep_proto.v1.groups_pb2 import (
     TopicPartitions,
 )
 from tests.golden.scripts import traced
-from tests.sim.clock import SimClock
-from tests.sim.loop import SimLoop
+from tests.simulator.clock import SimClock
+from tests.simulator.loop import SimLoop
 from tests.support.group_world import GROUP, GroupWorld, HandMember
 
 Options = dict[str, str]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.acceptance.exactly_once import run
+from tests.trials.exactly_once import run
 
 
 @pytest.mark.process

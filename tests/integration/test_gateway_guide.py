@@ -4,13 +4,13 @@ import sys
 
 import pytest
 
-from tests.acceptance.gateway import guide, tools
+from tests.trials.gateway import guide, tools
 
 pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif(
         bool(tools.missing("buf", "curl", "grpcurl", "node")) or not tools.NODE_MODULES.exists(),
-        reason="run tests/acceptance/gateway/install.sh",
+        reason="run tests/trials/gateway/install.sh",
     ),
 ]
 

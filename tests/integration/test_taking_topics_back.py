@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.drills.manual import RUNBOOK, commands_in, sections_in
 from tests.integration.test_mirroring_guide import STREAMCTL, Reader
 from tests.support.documents import ROOT
+from tests.trials.drills.manual import RUNBOOK, commands_in, sections_in
 
 pytestmark = pytest.mark.process
 

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamkeep_common.records import Codec
-from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import NEVER, Table, make_table, read_columns
 from tests.support.broker.host import Host
 

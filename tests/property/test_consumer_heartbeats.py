@@ -17,8 +17,8 @@ from streamkeep_broker.groups.heartbeats.members import Heartbeat
 from streamkeep_broker.groups.heartbeats.reconciliation import Reconciliation
 from streamkeep_common.errors import NotEnoughReplicasError, StreamkeepError
 from streamkeep_proto.v1.groups_pb2 import PartitionOffset, TopicOffsets
-from tests.sim.clock import SimClock
-from tests.sim.simulation import run_simulation
+from tests.simulator.clock import SimClock
+from tests.simulator.simulation import run_simulation
 from tests.support.group_world import GROUP, GroupWorld
 
 SEEDS = range(int(os.environ.get("SEEDS", "12")))

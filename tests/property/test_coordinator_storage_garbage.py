@@ -13,7 +13,7 @@ from streamkeep_coordinator.storage.errors import CorruptFileError, DataDirector
 from streamkeep_coordinator.storage.frame import FrameKind, pack_frame
 from streamkeep_coordinator.storage.inspect import inspect
 from streamkeep_coordinator.storage.storage import Storage
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.coordinator_directories import DIRECTORY
 
 NAMES = (

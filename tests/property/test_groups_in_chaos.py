@@ -14,8 +14,8 @@ import pytest
 
 from streamkeep_common.errors import NotEnoughReplicasError, StreamkeepError
 from streamkeep_proto.v1.groups_pb2 import MemberResponse, PartitionOffset, TopicOffsets
-from tests.sim.clock import SimClock
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.clock import SimClock
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.group_world import GROUP, GroupWorld, HandMember
 
 STEPS = 150

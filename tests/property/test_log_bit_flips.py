@@ -12,7 +12,7 @@ from streamkeep_broker.log.segment.frame_walk import FrameWalk
 from streamkeep_common.errors import CorruptLogError
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import (
     PATH,
     append_values,

@@ -14,7 +14,7 @@ from streamkeep_broker.replication.positions import check_position
 from streamkeep_common.errors import CorruptLogError
 from streamkeep_common.records import decode_batch
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import PATH, append, make_batch, make_disk, open_log, publish, stop
 
 RECORDS = 48

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from streamkeep_broker.log.directories.verify import Finding, StoredBatch, read_segment
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import (
     PATH,
     append_values,

@@ -14,7 +14,7 @@ import pytest
 
 from tests.property.raft_chaos.member import ELECTION_TICKS
 from tests.property.raft_chaos.world import RaftChaos
-from tests.sim.seeds import seeds
+from tests.simulator.seeds import seeds
 
 SEEDS = seeds(100)
 GROUPS = 5

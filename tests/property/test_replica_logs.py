@@ -13,7 +13,7 @@ from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.settings import TopicSettings
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import TOPIC_ID, Host, batch_of, create, read_all, until_flushed
 
 SMALL = TopicSettings.of({"retention_ms": "-1"})

@@ -4,8 +4,8 @@ from typing import cast
 
 import pytest
 
-from tests.security.contract_worlds import SECURED_WORLDS
-from tests.sim.contracts.worlds import (
+from tests.integration.security.contract_worlds import SECURED_WORLDS
+from tests.simulator.contracts.worlds import (
     RunScenario,
     run_in_memory,
     run_on_http2,

@@ -18,7 +18,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TopicRecord,
 )
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 
 DIRECTORY = Path("/data")
 SEGMENT = DIRECTORY / "log-00000000000000000001.wal"

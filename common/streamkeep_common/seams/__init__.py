@@ -1,8 +1,8 @@
 """The interfaces through which components use the clock, network, disk and threads.
 
 Every component receives them through its constructor, so that tests can replace them. `seams.real` implements
-them on the operating system, `tests/sim` implements them in a simulation, and the same contract tests run
-against both. Randomness needs no interface: components take a `random.Random`.
+them on the operating system, `tests/simulator` implements them in a simulation, and the same contract tests
+run against both. Randomness needs no interface: components take a `random.Random`.
 """
 
 from streamkeep_common.seams.clock import Clock

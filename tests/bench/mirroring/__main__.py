@@ -21,11 +21,11 @@ import psutil
 from streamkeep import Admin, Consumer
 from streamkeep.mirror.progress.state import LinkState, state_name
 from streamkeep_common.seams.real.clock import RealClock
-from tests.acceptance.mirroring.regions import Link, end_offsets
 from tests.bench.mirroring.distance import FAR_HOST, Distance
 from tests.bench.mirroring.load import PARTITIONS, RECORD_BYTES
 from tests.support.processes.cluster import Cluster
 from tests.support.waiting import eventually, until
+from tests.trials.mirroring.regions import Link, end_offsets
 
 ROUND_TRIP_S = 0.1
 BACKLOG, LIVE, TRANSACTIONS = "backlog", "live", "transactions"

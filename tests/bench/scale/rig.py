@@ -12,9 +12,9 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka import Consumer as KafkaConsumer
 
 from streamkeep import Admin, Consumer
-from tests.acceptance.memory import resident_mib
 from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster
+from tests.trials.memory import resident_mib
 
 PATIENCE_MS = 600_000
 IDLE_S = 10.0

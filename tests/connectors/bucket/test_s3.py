@@ -7,7 +7,7 @@ import pytest
 
 from streamkeep_common.seams.bucket import BucketDeniedError, BucketUnavailableError
 from tests.connectors.s3_server import S3Server
-from tests.sim.contracts.bucket import every_scenario
+from tests.simulator.contracts.bucket import every_scenario
 from tests.support.buckets import open_on_loopback  # noqa: F401
 from tests.support.ports import reserve_port
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.kubernetes import container
 from tests.support.cli.program import Streamctl
+from tests.trials.kubernetes import container
 from tests.unit.deploy.manifests import DOCKERFILE, image_environment
 
 pytestmark = pytest.mark.process

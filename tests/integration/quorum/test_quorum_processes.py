@@ -14,10 +14,10 @@ from streamkeep_common.methods import GET_METADATA, LIST_TOPICS
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_proto.v1 import raft_pb2
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, ListTopicsRequest, ListTopicsResponse
-from tests.acceptance.quorum.status import active_id, all_well, quorum_when
 from tests.support.processes.cluster import Cluster
 from tests.support.processes.links import Links
 from tests.support.waiting import DEADLINE_S, growing_timeouts
+from tests.trials.quorum.status import active_id, all_well, quorum_when
 
 pytestmark = pytest.mark.process
 

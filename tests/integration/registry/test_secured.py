@@ -20,7 +20,7 @@ from streamctl.main import cli
 from streamkeep import blocking
 from streamkeep.registry.routes import ROUTES
 from streamkeep.testing import Cluster
-from tests.sim.registry.process import avro
+from tests.simulator.registry.process import avro
 
 pytestmark = pytest.mark.process
 

@@ -11,12 +11,12 @@ import pytest
 
 from streamkeep import Admin, Consumer
 from streamkeep.consumer.records import Record
-from tests.acceptance.replication.status import all_in_sync, topic_when
 from tests.integration.replication.feed import TOPIC, Feed
 from tests.support.cli.program import Streamctl
 from tests.support.processes.cluster import Cluster
 from tests.support.processes.server_process import ServerProcess
 from tests.support.waiting import DEADLINE_S
+from tests.trials.replication.status import all_in_sync, topic_when
 
 pytestmark = pytest.mark.process
 

@@ -12,11 +12,11 @@ from streamkeep import Admin, Consumer, Producer, StreamkeepError, TopicPartitio
 from streamkeep.errors import NotEnoughReplicasError
 from streamkeep_proto.v1 import broker_pb2
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from tests.acceptance.replication.status import all_in_sync, partition_of, topic_when
 from tests.integration.replication.feed import TOPIC, Feed, read_all
 from tests.support.processes.cluster import Cluster
 from tests.support.processes.links import Links
 from tests.support.waiting import DEADLINE_S, growing_timeouts, until
+from tests.trials.replication.status import all_in_sync, partition_of, topic_when
 
 pytestmark = pytest.mark.process
 

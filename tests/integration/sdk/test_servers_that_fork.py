@@ -3,8 +3,8 @@
 import pytest
 
 from streamkeep.testing import Cluster
-from tests.acceptance.forks.many import judge_forks
-from tests.acceptance.forks.servers import NO_UWSGI, SERVERS, UWSGI, judge
+from tests.trials.forks.many import judge_forks
+from tests.trials.forks.servers import NO_UWSGI, SERVERS, UWSGI, judge
 
 pytestmark = pytest.mark.process
 

@@ -5,12 +5,12 @@ import pytest
 from streamkeep import Acl
 from streamkeep.mirror.operations.failback import failback
 from streamkeep_common.seams.real.folder_modes import is_as_private
-from tests.sim.backups.world import with_a_bucket
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
     disaster,
     fail_over,
 )
+from tests.simulator.backups.world import with_a_bucket
+from tests.simulator.regions import in_two_regions
 
 RULES = [
     Acl("User:bi", "read", "topic", "sales.", prefix=True),

@@ -32,10 +32,10 @@ from streamkeep_common.seams.bucket import BucketUnavailableError
 from streamkeep_common.tier import manifests
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
-from tests.sim.backups.story import run_seed
-from tests.sim.backups.world import with_a_bucket
-from tests.sim.bucket import SimBucket
-from tests.sim.seeds import seeds
+from tests.simulator.backups.story import run_seed
+from tests.simulator.backups.world import with_a_bucket
+from tests.simulator.bucket import SimBucket
+from tests.simulator.seeds import seeds
 from tests.support.waiting import eventually
 
 

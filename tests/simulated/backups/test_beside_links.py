@@ -4,11 +4,11 @@ from streamkeep.backup import apply_retention, restore_backup
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.backups.world import with_a_bucket
-from tests.sim.recovery.copies import take_copy
-from tests.sim.regions import in_two_regions
 from tests.simulated.cluster.test_lost_metadata import lose_metadata, rebuilt, recovered
 from tests.simulated.mirror_operations.scenes import disaster, fail_over, mirrored, said
+from tests.simulator.backups.world import with_a_bucket
+from tests.simulator.recovery.copies import take_copy
+from tests.simulator.regions import in_two_regions
 
 FOLLOWS_S = 8
 

@@ -3,7 +3,7 @@
 from streamkeep.backup import apply_retention, preview_retention
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
 from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, HOLD_RECOVERY
-from tests.sim.backups.world import with_a_bucket
+from tests.simulator.backups.world import with_a_bucket
 
 
 @with_a_bucket

@@ -6,8 +6,8 @@ from streamkeep import Producer
 from streamkeep.backup import verify_backup
 from streamkeep.mirror.logs import frames
 from streamkeep_common.records import Codec
-from tests.sim.backups.world import with_a_bucket
-from tests.sim.both_kinds import ROWS_STORED, both_kinds
+from tests.simulator.backups.world import with_a_bucket
+from tests.simulator.both_kinds import ROWS_STORED, both_kinds
 
 
 @with_a_bucket

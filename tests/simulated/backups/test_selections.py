@@ -6,9 +6,9 @@ from dataclasses import replace
 from streamkeep.backup import verify_backup
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.backups.world import few_partitions, started, with_a_bucket
-from tests.sim.simulation import run_simulation
 from tests.simulated.mirror_operations.scenes import fail_over, said
+from tests.simulator.backups.world import few_partitions, started, with_a_bucket
+from tests.simulator.simulation import run_simulation
 
 OWN = ("app.about", "app.count.state", "app.offsets")
 SCHEMAS, LETTERS = "schemas-apart __schemas", "dead-letters-apart q.dead q"

@@ -18,8 +18,8 @@ from streamkeep_common.share_groups import share_queue_definition, share_queue_n
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest
 from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, QueueChange
 from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointRequest
-from tests.sim.backups.world import with_a_bucket
 from tests.simulated.mirror_operations.scenes import fail_over, said
+from tests.simulator.backups.world import with_a_bucket
 
 FOLLOWS_S = 3
 LIMIT, EARLIEST = {"share.delivery.count.limit": "7"}, {"share.auto.offset.reset": "earliest"}

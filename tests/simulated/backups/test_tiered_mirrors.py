@@ -8,9 +8,9 @@ from streamkeep.backup.tiers import describe_tier, lease
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.progress.points import PendingPoints
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
-from tests.sim.backups import tiered_mirrors
-from tests.sim.backups.world import with_a_bucket
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulator.backups import tiered_mirrors
+from tests.simulator.backups.world import with_a_bucket
 from tests.support.waiting import eventually
 
 

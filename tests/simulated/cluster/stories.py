@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from streamkeep import Admin, Client, Consumer, Delivery, Producer
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
-from tests.acceptance.replication.status import all_in_sync, topic_when
-from tests.sim.simulation import Simulation, run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import Simulation, run_simulation
+from tests.simulator.whole_cluster import WholeCluster
+from tests.trials.replication.status import all_in_sync, topic_when
 
 TOPIC = "t"
 BROKERS = (1, 2, 3)

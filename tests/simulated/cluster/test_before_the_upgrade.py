@@ -9,8 +9,8 @@ from streamkeep_broker.services.groups import GroupsService
 from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_common.image.features import MIN_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import cluster as first_records
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 async def subscribe(client):

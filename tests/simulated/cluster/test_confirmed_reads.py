@@ -11,10 +11,10 @@ from streamkeep.errors import NotLeaderError, StreamkeepError, TransactionAborte
 from streamkeep_broker.replication.pushing.followed import FollowedPartition
 from streamkeep_broker.services.offsets import OffsetsService
 from streamkeep_common import topics
-from tests.sim.groups.story import few_offsets_partitions
-from tests.sim.simulation import run_simulation
-from tests.sim.transactions.stage import commit_one, play
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.groups.story import few_offsets_partitions
+from tests.simulator.simulation import run_simulation
+from tests.simulator.transactions.stage import commit_one, play
+from tests.simulator.whole_cluster import WholeCluster
 
 INPUT = ("in", 0)
 

@@ -10,8 +10,8 @@ from streamkeep_broker.replication.pushing.push_stream import WATERMARK_LINGER_S
 from streamkeep_common.methods import DELETE_RECORDS
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import DeleteRecordsPartition, DeleteRecordsRequest
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 EVENTS = TopicPartition("events", 0)
 RECORDS = 3

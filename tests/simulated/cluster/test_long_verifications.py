@@ -7,8 +7,8 @@ import pytest
 
 from streamkeep import Admin, Producer
 from streamkeep_broker.log.background.tasks import LAST_VALUES, carry_out
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 KEYS, TIMEOUT_S, TIMESTAMP_MS = 3_000, 10, 1_700_000_000_000
 

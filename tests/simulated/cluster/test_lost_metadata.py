@@ -11,9 +11,9 @@ from streamkeep_broker.log.directories.inventory import take_inventory
 from streamkeep_coordinator.metadata.rebuild import rebuild
 from streamkeep_coordinator.storage.force import recover_by_force
 from streamkeep_coordinator.storage.rebuilt import write_rebuilt
-from tests.sim.recovery.copies import restore, take_copy
-from tests.sim.whole_cluster import DATA
 from tests.simulated.queues.world import World, on_cluster
+from tests.simulator.recovery.copies import restore, take_copy
+from tests.simulator.whole_cluster import DATA
 
 
 async def create_late(world, topic):

@@ -11,13 +11,13 @@ import pytest
 from streamkeep import Admin, Producer
 from streamkeep_broker.metadata.coordinators import Registrar
 from streamkeep_proto.v1.coordinator_pb2 import SessionRequest
-from tests.acceptance.replication.status import all_in_sync, topic_when
-from tests.sim.disk import SimDisk
-from tests.sim.network.stream import SimClientStream
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
-from tests.sim.workers import SimWorker, SimWorkers
 from tests.simulated.cluster.stories import TOPIC, acknowledged, led_anew, with_cluster, write
+from tests.simulator.disk import SimDisk
+from tests.simulator.network.stream import SimClientStream
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
+from tests.simulator.workers import SimWorker, SimWorkers
+from tests.trials.replication.status import all_in_sync, topic_when
 
 PARTITIONS = 6
 LOAD_S = 12.0

@@ -12,8 +12,8 @@ from streamctl.commands.server.draining import until_drained
 from streamctl.errors import CommandError
 from streamkeep import Admin, Producer
 from streamkeep_common.limits import MIB
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 async def rebalance(cluster, rate_bytes=0):

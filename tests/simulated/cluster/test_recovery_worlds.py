@@ -5,7 +5,7 @@ make sim WORLD=restores SEEDS=300        make sim WORLD=full-disks SEED=17 (with
 
 import pytest
 
-from tests.sim.recovery import full_disks, restores
+from tests.simulator.recovery import full_disks, restores
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -8,9 +8,9 @@ import pytest
 
 from streamkeep import Admin, Client, Producer
 from streamkeep.errors import EligibleLeadersNotAvailableError
-from tests.acceptance.replication.status import all_in_sync, leader_when_in_sync, topic_when
-from tests.sim.whole_cluster import WholeCluster
 from tests.simulated.cluster.stories import BROKERS, TOPIC, acknowledged, read, with_cluster, write
+from tests.simulator.whole_cluster import WholeCluster
+from tests.trials.replication.status import all_in_sync, leader_when_in_sync, topic_when
 
 DAY_MS = 24 * 3_600_000
 

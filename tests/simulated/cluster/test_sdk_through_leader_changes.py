@@ -12,10 +12,10 @@ from streamkeep.offsets import confirmed_ends
 from streamkeep_broker.metadata.session import Session
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
-from tests.acceptance.replication.status import all_in_sync, partition_of, topic_when
-from tests.sim.seeds import seeds
-from tests.sim.whole_cluster import WholeCluster
 from tests.simulated.cluster.stories import BROKERS, TOPIC, acknowledged, led_anew, read, with_cluster, write
+from tests.simulator.seeds import seeds
+from tests.simulator.whole_cluster import WholeCluster
+from tests.trials.replication.status import all_in_sync, partition_of, topic_when
 
 SESSION_TIMEOUT_S = 3.0
 """By default."""

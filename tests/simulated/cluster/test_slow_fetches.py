@@ -9,7 +9,7 @@ import pytest
 from streamkeep import Consumer, QueueConsumer
 from streamkeep_broker.services.fetch_session import FetchSession, Subscription
 from streamkeep_common.tasks import cancel_and_wait
-from tests.sim.regions import play
+from tests.simulator.regions import play
 from tests.support.waiting import eventually
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from streamkeep import Admin, Producer
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 @pytest.mark.parametrize("delay_s", [0.25, 0.6, 1.0])

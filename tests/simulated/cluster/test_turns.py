@@ -10,7 +10,7 @@ from streamkeep_broker.kafka.wire.records import PRODUCE
 from streamkeep_broker.streaming import turns as rules
 from streamkeep_broker.streaming.turns import Turns
 from streamkeep_common.tasks import cancel_and_wait
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 from tests.support.clock import ManualClock
 from tests.support.kafka.batches import kafka_batch, produce, produce_request
 from tests.support.kafka.simulated import run_kafka_world

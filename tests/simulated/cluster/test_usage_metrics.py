@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from streamkeep import CommittedOffset
 from streamkeep_broker import metrics as broker_metrics
 from streamkeep_broker.services.lag_monitor import INTERVAL_S
-from tests.sim.transactions.stage import staged, write_both
+from tests.simulator.transactions.stage import staged, write_both
 
 
 def scrape(stage, name, brokers=None):

@@ -2,8 +2,8 @@
 
 import streamkeep
 from streamkeep import Admin
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 def test_running_servers_have_a_version_and_stopped_ones_have_none():

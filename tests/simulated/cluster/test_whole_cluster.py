@@ -10,9 +10,9 @@ import asyncio
 import pytest
 
 from streamkeep import Admin, Client, Consumer, Delivery, Producer
-from tests.sim.seeds import seeds
-from tests.sim.simulation import Simulation, run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.seeds import seeds
+from tests.simulator.simulation import Simulation, run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 PARTITIONS = 2
 RECORDS = 300

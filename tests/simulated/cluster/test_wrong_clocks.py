@@ -7,9 +7,9 @@ import pytest
 from streamkeep_broker.groups import host as group_host
 from streamkeep_broker.log import retention_clock
 from streamkeep_broker.transactions import host as transaction_host
-from tests.sim.groups.idle import OFFSETS_STAY, WRONG_BY_MS, IdleState
-from tests.sim.transactions.stage import play
-from tests.sim.violation import InvariantError
+from tests.simulator.groups.idle import OFFSETS_STAY, WRONG_BY_MS, IdleState
+from tests.simulator.transactions.stage import play
+from tests.simulator.violation import InvariantError
 
 HOUR_S = 20
 

@@ -8,10 +8,10 @@ import pytest
 
 from streamkeep_common.seams.bucket import BucketDeniedError, BucketUnavailableError
 from streamkeep_common.seams.buckets.opening import open_bucket
-from tests.sim.bucket import BucketFaults, SimBucket
-from tests.sim.bucket_mutants import MUTANTS, ROOT, after_power_cuts, simulated_folder
-from tests.sim.contracts.bucket import every_scenario, names
-from tests.sim.simulation import run_simulation
+from tests.simulator.bucket import BucketFaults, SimBucket
+from tests.simulator.bucket_mutants import MUTANTS, ROOT, after_power_cuts, simulated_folder
+from tests.simulator.contracts.bucket import every_scenario, names
+from tests.simulator.simulation import run_simulation
 
 
 @asynccontextmanager

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.sim.contracts.worlds import RunScenario, Seams
+from tests.simulator.contracts.worlds import RunScenario, Seams
 
 # uvloop counts whole milliseconds, and looks at the clock once in each of its rounds.
 LOOP_RESOLUTION_S = 0.001

@@ -12,7 +12,7 @@ from streamkeep_common.seams import Disk
 from streamkeep_common.seams.memory.disk import MemoryDisk
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 
 DISKS: dict[str, Callable[[], Disk]] = {
     "real": RealDisk,

@@ -8,7 +8,7 @@ import pytest
 
 from streamkeep_common.limits import MAX_MESSAGE_BYTES
 from streamkeep_common.seams import Status
-from tests.sim.contracts.service import (
+from tests.simulator.contracts.service import (
     ASK,
     CHUNK,
     FILL_LIMIT,
@@ -23,7 +23,7 @@ from tests.sim.contracts.service import (
     serving,
     value,
 )
-from tests.sim.contracts.worlds import RunScenario, Seams, eventually
+from tests.simulator.contracts.worlds import RunScenario, Seams, eventually
 
 
 def test_a_client_waits_for_a_server_that_does_not_read(run: RunScenario) -> None:

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import CallInfo, RpcError, Status, StreamMethod, UnaryMethod
-from tests.sim.contracts.service import (
+from tests.simulator.contracts.service import (
     ASK,
     NAME,
     TALK,
@@ -21,7 +21,7 @@ from tests.sim.contracts.service import (
     serving,
     value,
 )
-from tests.sim.contracts.worlds import RunScenario, Seams, eventually
+from tests.simulator.contracts.worlds import RunScenario, Seams, eventually
 from tests.support.waiting import growing_timeouts
 
 

@@ -9,8 +9,17 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import CallInfo, RpcError, Status
-from tests.sim.contracts.service import ASK, TALK, Witness, echo_stream, fails_with, listen, never, value
-from tests.sim.contracts.worlds import RunScenario, Seams, eventually, run_simulated
+from tests.simulator.contracts.service import (
+    ASK,
+    TALK,
+    Witness,
+    echo_stream,
+    fails_with,
+    listen,
+    never,
+    value,
+)
+from tests.simulator.contracts.worlds import RunScenario, Seams, eventually, run_simulated
 from tests.support.ports import reserve_address
 
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from streamkeep_common.seams import RpcError, Status
-from tests.sim.contracts.service import (
+from tests.simulator.contracts.service import (
     ASK,
     TALK,
     Stream,
@@ -20,7 +20,7 @@ from tests.sim.contracts.service import (
     serving,
     value,
 )
-from tests.sim.contracts.worlds import RunScenario, Seams, eventually
+from tests.simulator.contracts.worlds import RunScenario, Seams, eventually
 
 
 def test_what_was_sent_before_an_error_arrives_before_it(run: RunScenario) -> None:

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.sim.contracts.service import (
+from tests.simulator.contracts.service import (
     TALK,
     Stream,
     Witness,
@@ -17,7 +17,7 @@ from tests.sim.contracts.service import (
     serving,
     value,
 )
-from tests.sim.contracts.worlds import RunScenario, Seams
+from tests.simulator.contracts.worlds import RunScenario, Seams
 
 
 def test_messages_go_both_ways_in_order_until_the_client_half_closes(run: RunScenario) -> None:

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.sim.contracts.worlds import RunScenario, Seams
+from tests.simulator.contracts.worlds import RunScenario, Seams
 
 
 def test_work_is_done_in_order_and_gives_its_result(run: RunScenario) -> None:

@@ -11,10 +11,10 @@ from streamkeep.errors import OffsetOutOfRangeError, UnknownGroupError
 from streamkeep.groups.session import MemberSession
 from streamkeep.routing import find_hosts
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
-from tests.sim.groups.story import few_offsets_partitions
-from tests.sim.seed_run import until
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.groups.story import few_offsets_partitions
+from tests.simulator.seed_run import until
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 FIRST = TopicPartition("t", 0)
 

@@ -5,8 +5,8 @@ make sim WORLD=classic SEEDS=200 FROM=0        make sim WORLD=classic SEED=17 (w
 
 import pytest
 
-from tests.sim.classic.story import run_seed
-from tests.sim.seeds import seeds
+from tests.simulator.classic.story import run_seed
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(1))

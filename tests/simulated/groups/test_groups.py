@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.groups.story import run_seed
-from tests.sim.seeds import seeds
+from tests.simulator.groups.story import run_seed
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(2))

@@ -5,9 +5,9 @@ make sim WORLD=programs SEEDS=2000        make sim WORLD=programs SEED=17 (with 
 
 from collections import Counter
 
-from tests.sim.programs.plan import READS
-from tests.sim.programs.story import run_seed
-from tests.sim.report import missing
+from tests.simulator.programs.plan import READS
+from tests.simulator.programs.story import run_seed
+from tests.simulator.report import missing
 
 SEEDS = 15
 

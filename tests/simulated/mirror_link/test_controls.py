@@ -9,8 +9,8 @@ from streamkeep import errors
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over, move_from_kafka, topic_status
+from tests.simulator.regions import in_two_regions, play
 
 
 @in_two_regions

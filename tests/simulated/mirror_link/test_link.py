@@ -14,8 +14,8 @@ from streamkeep.mirror.logs.diverged import LogReader, save_tail
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.mirror.operations.failover import failover
 from streamkeep_common.records import FRAME_HEADER_BYTES
-from tests.sim.disk import SimDisk
-from tests.sim.regions import in_two_regions, play
+from tests.simulator.disk import SimDisk
+from tests.simulator.regions import in_two_regions, play
 from tests.support.waiting import eventually, until
 
 FOLLOWS_WITHIN_S = 5

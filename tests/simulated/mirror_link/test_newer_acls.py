@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from streamkeep import Acl
 from streamkeep.mirror.copying.acls import ACLS_AT_A_TIME, possible_changes
-from tests.sim.regions import in_two_regions
+from tests.simulator.regions import in_two_regions
 
 ALLOW = Acl("User:*", "read", "topic", "t")
 DENY = Acl("Group:guests", "read", "topic", "t", deny=True)

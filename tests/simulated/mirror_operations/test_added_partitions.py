@@ -10,8 +10,8 @@ from streamkeep.mirror.operations.plans import DEFAULT_SKIP
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.replication.leading.leadership import Leadership
-from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulator.regions import in_two_regions, play
 
 
 async def grown_while_the_link_was_down(regions, **options):

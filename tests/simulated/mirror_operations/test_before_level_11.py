@@ -7,8 +7,8 @@ import pytest
 from streamkeep import Consumer
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said
+from tests.simulator.regions import in_two_regions
 
 FOLLOWS_S = 3
 

@@ -11,8 +11,8 @@ from streamkeep.mirror import planning
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.sources.cluster import ClusterSource, source_topic
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import clear_away, fail_over, run_and_kill, said
+from tests.simulator.regions import in_two_regions
 
 
 async def two_mirrors(regions):

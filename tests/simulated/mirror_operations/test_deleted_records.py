@@ -9,8 +9,8 @@ from streamkeep.mirror.copying import copier
 from streamkeep.mirror.logs.diverged import LogReader
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, move_from_kafka
+from tests.simulator.regions import in_two_regions
 
 PROMOTIONS = [fail_over, switchover, move_from_kafka]
 

@@ -6,9 +6,9 @@ import pytest
 
 from streamkeep.mirror.catalog import describe_topics
 from streamkeep.mirror.operations.drill import drill
-from tests.sim.regions import in_two_regions, play
-from tests.sim.registry.process import RegistryProcess, avro
 from tests.simulated.mirror_operations.scenes import mirrored
+from tests.simulator.regions import in_two_regions, play
+from tests.simulator.registry.process import RegistryProcess, avro
 
 
 async def drill_that_changes_no_topic(regions, config):

@@ -6,7 +6,6 @@ from streamkeep import errors
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
     AFTER_FAILOVER,
     CUT_FROM_MIRROR,
@@ -15,6 +14,7 @@ from tests.simulated.mirror_operations.scenes import (
     fail_over,
     mirrored,
 )
+from tests.simulator.regions import in_two_regions
 
 
 @in_two_regions

@@ -16,7 +16,6 @@ from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
     AFTER_FAILOVER,
     disaster,
@@ -24,6 +23,7 @@ from tests.simulated.mirror_operations.scenes import (
     mirrored,
     move_from_kafka,
 )
+from tests.simulator.regions import in_two_regions
 
 T0 = TopicPartition("t", 0)
 

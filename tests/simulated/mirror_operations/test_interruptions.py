@@ -11,7 +11,6 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import (
     AFTER_FAILOVER,
     CUT_FROM_MIRROR,
@@ -23,6 +22,7 @@ from tests.simulated.mirror_operations.scenes import (
     run_and_kill,
     said,
 )
+from tests.simulator.regions import in_two_regions
 
 
 @in_two_regions

@@ -7,8 +7,8 @@ import pytest
 from streamkeep import Quota
 from streamkeep.mirror.comparison.records import record_differences
 from streamkeep.mirror.operations.steps import stored_state
-from tests.sim.regions import play
 from tests.simulated.mirror_operations.scenes import fail_over, said
+from tests.simulator.regions import play
 
 RECORD_BYTES, RECORDS = 20_000, 20
 

@@ -20,9 +20,9 @@ from streamkeep.mirror.copying.acls import AclCopier
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import play
-from tests.sim.seeds import seeds
 from tests.simulated.mirror_operations.scenes import fail_over
+from tests.simulator.regions import play
+from tests.simulator.seeds import seeds
 
 TOPICS, SCHEMAS, RECORDS = ("a", "b"), "__schemas", 10
 RULES = [Acl("User:shop", "read", "topic", each) for each in TOPICS]

@@ -8,8 +8,8 @@ from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep_common.methods import INIT_PRODUCER
 from streamkeep_proto.v1.broker_pb2 import InitProducerRequest
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import disaster, fail_over, mirrored, move_from_kafka
+from tests.simulator.regions import in_two_regions
 
 
 @in_two_regions

@@ -8,8 +8,8 @@ from streamkeep import Acl
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.planning import settings_in
-from tests.sim.regions import in_two_regions
 from tests.simulated.cluster.test_lost_metadata import lose_metadata, rebuilt
+from tests.simulator.regions import in_two_regions
 
 RULE = Acl("User:shop", "read", "topic", "t")
 FOLLOWS_S = 8

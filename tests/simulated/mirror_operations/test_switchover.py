@@ -14,8 +14,8 @@ from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
 from streamkeep.mirror.progress.state import store
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulator.regions import in_two_regions
 
 
 @in_two_regions

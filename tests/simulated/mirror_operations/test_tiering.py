@@ -7,8 +7,8 @@ import pytest
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.mirror.planning import settings_in
-from tests.sim.backups.world import with_a_bucket
 from tests.simulated.mirror_operations.scenes import fail_over, said
+from tests.simulator.backups.world import with_a_bucket
 
 TIERED = {"tier": "on", "local_retention_ms": "3600000", "tier_upload_ms": "2000"}
 

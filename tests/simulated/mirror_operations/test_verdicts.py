@@ -13,9 +13,9 @@ from streamkeep.mirror.operations.switchover import cancel_switchover, switchove
 from streamkeep.mirror.progress import checkpoints
 from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep_common.errors import UnavailableError
-from tests.sim.mirroring.operator_story import Stopped, stop_at
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said, topic_status
+from tests.simulator.mirroring.operator_story import Stopped, stop_at
+from tests.simulator.regions import in_two_regions
 
 
 @in_two_regions

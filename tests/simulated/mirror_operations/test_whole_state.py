@@ -13,8 +13,8 @@ from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, TOPIC_MIRROR
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said
+from tests.simulator.regions import in_two_regions
 
 FOLLOWS_S = 3
 RULE = Acl("User:contractor", "read", "topic", "t")

@@ -105,7 +105,7 @@ class Writer:
 
 
 class Topic:
-    """Partition 0 of a topic on a `tests.sim.transactions.stage.Stage`."""
+    """Partition 0 of a topic on a `tests.simulator.transactions.stage.Stage`."""
 
     def __init__(self, stage, name):
         self.stage, self.name, self.client = stage, name, stage.client

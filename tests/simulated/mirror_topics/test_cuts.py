@@ -19,7 +19,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TOPIC_PROMOTING,
     TOPIC_WRITABLE,
 )
-from tests.sim.transactions.stage import play, staged
 from tests.simulated.mirror_topics.mirror import (
     Topic,
     batch_of,
@@ -30,6 +29,7 @@ from tests.simulated.mirror_topics.mirror import (
     numbered,
     values,
 )
+from tests.simulator.transactions.stage import play, staged
 
 DATA = Path("/data")
 COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "4096", "min_cleanable_ratio": "0.01"}

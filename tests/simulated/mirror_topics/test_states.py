@@ -21,7 +21,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TOPIC_PROMOTING,
     TOPIC_WRITABLE,
 )
-from tests.sim.transactions.stage import staged, write_both
 from tests.simulated.mirror_topics.mirror import (
     Topic,
     batch_of,
@@ -33,6 +32,7 @@ from tests.simulated.mirror_topics.mirror import (
     numbered,
     values,
 )
+from tests.simulator.transactions.stage import staged, write_both
 
 
 @staged(brokers=3)

@@ -6,8 +6,8 @@ import pytest
 
 from streamkeep import TopicPartition, errors
 from streamkeep.mirror.logs.diverged import LogReader
-from tests.sim.mirroring.story import run_seed
-from tests.sim.regions import in_two_regions
+from tests.simulator.mirroring.story import run_seed
+from tests.simulator.regions import in_two_regions
 
 
 @pytest.mark.parametrize("start", [0, 2])

@@ -6,8 +6,8 @@ make sim WORLD=mirroring SEED=17 (with its trace)
 
 import pytest
 
-from tests.sim.mirroring.seeds import run_seed
-from tests.sim.seeds import seeds
+from tests.simulator.mirroring.seeds import run_seed
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(3))

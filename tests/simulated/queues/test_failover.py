@@ -7,8 +7,8 @@ import pytest
 
 from streamkeep import QueueConsumer
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP
-from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import fail_over
+from tests.simulator.regions import in_two_regions
 
 END = 3 + DEFAULT_SKIP + 1
 

@@ -5,7 +5,7 @@ make sim WORLD=queues SEEDS=500        make sim WORLD=queue-programs SEED=17 (wi
 
 import pytest
 
-from tests.sim.queues.story import run_programs_seed, run_seed
+from tests.simulator.queues.story import run_programs_seed, run_seed
 
 
 # In seed 116, a new leader of the queue's topic reports a high watermark that is not current yet.

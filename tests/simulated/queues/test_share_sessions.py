@@ -15,7 +15,7 @@ from streamkeep_broker.kafka.wire.share_records import ForgottenShareTopic
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.records import Codec
-from tests.sim.groups.story import few_offsets_partitions
+from tests.simulator.groups.story import few_offsets_partitions
 from tests.support.kafka.batches import kafka_batch, produce_request, split_batches
 from tests.support.kafka.share_session import (
     ACCEPT,

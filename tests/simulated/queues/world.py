@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager
 
 from streamkeep import Admin, Consumer, Producer, QueueConsumer
 from streamkeep.routing import find_hosts
-from tests.sim.groups.story import few_offsets_partitions
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.groups.story import few_offsets_partitions
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 class World:

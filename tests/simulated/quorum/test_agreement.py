@@ -13,9 +13,9 @@ from streamkeep_coordinator.raft.log import RaftLog
 from streamkeep_coordinator.raft.node import RaftNode
 from streamkeep_coordinator.raft.roles import Role
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
-from tests.sim.quorum import agreement
-from tests.sim.quorum.agreement import Agreement, Directory
-from tests.sim.violation import InvariantError
+from tests.simulator.quorum import agreement
+from tests.simulator.quorum.agreement import Agreement, Directory
+from tests.simulator.violation import InvariantError
 
 
 def entries(*terms: int, first: int = 1, data: bytes = b"") -> list[RaftEntry]:

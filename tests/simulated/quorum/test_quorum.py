@@ -9,11 +9,11 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.quorum.report import REQUIRED
-from tests.sim.quorum.story import run_seed
-from tests.sim.report import missing
-from tests.sim.seeds import seeds
 from tests.simulated.other_processes import printed_in_two_processes
+from tests.simulator.quorum.report import REQUIRED
+from tests.simulator.quorum.story import run_seed
+from tests.simulator.report import missing
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(10))
@@ -34,7 +34,9 @@ def test_who_waits_for_a_registration_to_be_committed_is_not_fenced_for_its_sile
 
 
 def test_one_seed_gives_one_trace_in_every_process() -> None:
-    program = "from tests.sim.quorum.story import run_seed\nprint(run_seed(7).digest, run_seed(8).digest)\n"
+    program = (
+        "from tests.simulator.quorum.story import run_seed\nprint(run_seed(7).digest, run_seed(8).digest)\n"
+    )
     outputs = printed_in_two_processes(program)
     assert outputs[0] == outputs[1]
     assert len(set(outputs[0])) == 2

@@ -18,8 +18,8 @@ from streamkeep.web.front import Front
 from streamkeep.web.logins import MAX_ATTEMPTS_PER_USER
 from streamkeep.web.visitors import Identity
 from streamkeep_coordinator.metadata import cluster as first_records
-from tests.sim.registry.process import RegistryProcess, avro
 from tests.simulated.registry.test_rest import play, with_registry
+from tests.simulator.registry.process import RegistryProcess, avro
 
 RULE = Acl("User:ann", "read", "subject", "s")
 

@@ -9,10 +9,10 @@ from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError, planni
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions
-from tests.sim.registry import story
-from tests.sim.registry.process import RegistryProcess, avro
 from tests.simulated.mirror_operations.scenes import fail_over
+from tests.simulator.regions import in_two_regions
+from tests.simulator.registry import story
+from tests.simulator.registry.process import RegistryProcess, avro
 
 V1, V2, V3 = avro("R", "a"), avro("R", "b"), avro("R", "c")
 

@@ -12,10 +12,10 @@ from streamkeep.registry.errors import StartError
 from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
 from streamkeep_common import methods
 from streamkeep_proto.v1.authorization_pb2 import ListAclsRequest
-from tests.sim.recovery.restores import small_internal_topics
-from tests.sim.registry.process import RegistryProcess, avro
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.recovery.restores import small_internal_topics
+from tests.simulator.registry.process import RegistryProcess, avro
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 V1, V2, V3 = avro("R", "a"), avro("R", "a", "b"), avro("R", "a", "b", "c")
 INNER = avro("Inner", "x")

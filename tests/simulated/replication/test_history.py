@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.replication import history as promises
-from tests.sim.replication.history import Election, PartitionHistory
-from tests.sim.replication.replica import Frame, Replica
-from tests.sim.violation import InvariantError
+from tests.simulator.replication import history as promises
+from tests.simulator.replication.history import Election, PartitionHistory
+from tests.simulator.replication.replica import Frame, Replica
+from tests.simulator.violation import InvariantError
 
 
 def frames(*epochs: int, first: int = 0, text: str = "") -> list[Frame]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.replication import ledger as promises
-from tests.sim.replication.ledger import UNKNOWN_OFFSET, PartitionLedger, Sent
-from tests.sim.violation import InvariantError
+from tests.simulator.replication import ledger as promises
+from tests.simulator.replication.ledger import UNKNOWN_OFFSET, PartitionLedger, Sent
+from tests.simulator.violation import InvariantError
 
 
 @pytest.fixture

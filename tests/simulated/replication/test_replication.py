@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.replication.story import run_seed
-from tests.sim.seeds import seeds
 from tests.simulated.other_processes import printed_in_two_processes
+from tests.simulator.replication.story import run_seed
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(3))
@@ -23,7 +23,7 @@ def test_a_world_without_compaction_whose_seed_once_cut_a_wrong_frame_as_a_torn_
 
 def test_one_seed_gives_one_trace_in_every_process() -> None:
     """It also checks the world's promises for this seed."""
-    program = "from tests.sim.replication.story import run_seed\nprint(run_seed(3).digest)\n"
+    program = "from tests.simulator.replication.story import run_seed\nprint(run_seed(3).digest)\n"
     one, other = printed_in_two_processes(program)
     assert one == other
     assert len(one) == 1

@@ -16,7 +16,7 @@ from streamkeep_common.seams import (
     StreamMethod,
     UnaryMethod,
 )
-from tests.sim.simulation import Machine, Simulation
+from tests.simulator.simulation import Machine, Simulation
 
 ASK = UnaryMethod("/sim.v1.Sim/Ask", BytesValue, BytesValue)
 TALK = StreamMethod("/sim.v1.Sim/Talk", BytesValue, BytesValue)

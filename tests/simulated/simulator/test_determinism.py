@@ -10,9 +10,9 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import RpcError
-from tests.sim.simulation import Machine, Simulation, run_simulation
 from tests.simulated.other_processes import printed_in_two_processes
 from tests.simulated.simulator.simulated_service import TALK, two_machines
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 
 async def race(_simulation: Simulation) -> str:
@@ -87,7 +87,7 @@ async def turmoil(simulation: Simulation) -> str:
 
 def test_one_seed_gives_one_trace_in_every_process() -> None:
     program = (
-        "from tests.sim.simulation import run_simulation\n"
+        "from tests.simulator.simulation import run_simulation\n"
         "from tests.simulated.simulator.test_determinism import turmoil\n"
         "print(*(run_simulation(seed, turmoil) for seed in range(5)))\n"
     )

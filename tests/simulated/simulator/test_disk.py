@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.disk import BOOT_ID, SimDisk
+from tests.simulator.disk import BOOT_ID, SimDisk
 
 ROOT = Path("/data")
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.sim.linearizability import Kind, Operation, Outcome, check
+from tests.simulator.linearizability import Kind, Operation, Outcome, check
 
 
 def op(

@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from tests.sim.loop import SimDeadlockError, SimTimeoutError
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.loop import SimDeadlockError, SimTimeoutError
+from tests.simulator.simulation import Simulation, run_simulation
 
 
 def test_virtual_hours_pass_at_once() -> None:

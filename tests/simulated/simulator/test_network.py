@@ -8,9 +8,9 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import RpcError, ServerStream, Service, Status
-from tests.sim.contracts.worlds import eventually
-from tests.sim.simulation import Simulation, run_simulation
 from tests.simulated.simulator.simulated_service import ASK, SERVICE, TALK, status_of, two_machines
+from tests.simulator.contracts.worlds import eventually
+from tests.simulator.simulation import Simulation, run_simulation
 
 
 def test_a_killed_server_is_unavailable_and_its_successor_is_found() -> None:

@@ -8,8 +8,8 @@ import itertools
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import ServerStream, Service, StreamMethod
-from tests.sim.network.weather import MessageWeather
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.network.weather import MessageWeather
+from tests.simulator.simulation import Simulation, run_simulation
 
 RAFTY = StreamMethod("/sim.v1.Sim/Rafty", BytesValue, BytesValue)
 STRICT = StreamMethod("/sim.v1.Sim/Strict", BytesValue, BytesValue)

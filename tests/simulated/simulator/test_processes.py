@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 
 
 def test_nothing_of_a_killed_process_runs_not_even_its_clean_up() -> None:

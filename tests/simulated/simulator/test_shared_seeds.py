@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tests.sim.__main__ import shares
+from tests.simulator.__main__ import shares
 
 
 def test_the_seeds_asked_for_are_dealt_to_the_worlds_and_none_is_lost() -> None:

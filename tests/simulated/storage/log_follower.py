@@ -19,7 +19,7 @@ from streamkeep_broker.log.producers.producer_states import ProducerStates
 from streamkeep_common.records.codecs import Codec
 from streamkeep_common.records.frame import LAYOUT_VERSION, batch_to_frame, unpack_header
 from streamkeep_common.settings import TopicSettings
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import TOPIC_ID, Host, create, read_all
 from tests.support.record_batches import encode_batch
 

@@ -8,12 +8,17 @@ from pathlib import Path
 import pytest
 
 from streamkeep import Admin, Producer, StreamkeepError
-from tests.sim.clock import EPOCH_MS
-from tests.sim.journal import accidents
-from tests.sim.journal.accidents import LARGE, expect, fill_a_disk_that_copies_on_write, lose_the_identity
-from tests.sim.journal.damage import JOURNAL, RECORDS
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import DATA, WholeCluster
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.journal import accidents
+from tests.simulator.journal.accidents import (
+    LARGE,
+    expect,
+    fill_a_disk_that_copies_on_write,
+    lose_the_identity,
+)
+from tests.simulator.journal.damage import JOURNAL, RECORDS
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import DATA, WholeCluster
 from tests.support.broker.host import (
     DISK1,
     MIB,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import make_table
 from tests.support.broker.host import Host
 

@@ -25,8 +25,8 @@ from streamkeep_coordinator.storage.hard_state import NO_STATE, HardState
 from streamkeep_coordinator.storage.snapshots import SnapshotId
 from streamkeep_coordinator.storage.storage import Recovered, Storage
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
-from tests.sim.disk import SimDisk
-from tests.sim.seeds import seeds
+from tests.simulator.disk import SimDisk
+from tests.simulator.seeds import seeds
 from tests.support.coordinator_directories import (
     DIRECTORY,
     chunk,

@@ -7,7 +7,7 @@ import pytest
 
 from streamkeep_common.errors import DiskFullError
 from streamkeep_common.records.frame import unpack_header
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 from tests.support.broker.host import DISK1, MIB, Host, acknowledge, append, create, read_all, until_flushed
 
 STEPS = ("flush", "roll", "append", "kill", "stop")

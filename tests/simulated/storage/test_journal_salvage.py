@@ -8,8 +8,8 @@ from streamkeep_broker.log.directories.salvage import JournalSalvage
 from streamkeep_broker.log.segment.files import LOG_SUFFIX, offset_path
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_common.records.markers import marker_batch
-from tests.sim.journal.damage import JOURNAL, RECORDS, journaled
-from tests.sim.simulation import run_simulation
+from tests.simulator.journal.damage import JOURNAL, RECORDS, journaled
+from tests.simulator.simulation import run_simulation
 from tests.support.broker.host import EPOCH_MS, Host, create, until_flushed
 from tests.support.record_batches import encode_batch
 

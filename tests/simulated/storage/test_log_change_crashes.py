@@ -13,9 +13,9 @@ import pytest
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
-from tests.sim.seeds import seeds
-from tests.sim.simulation import Simulation, run_simulation
 from tests.simulated.storage.log_follower import Follower
+from tests.simulator.seeds import seeds
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import Host, acknowledge, create, until_flushed
 
 SEEDS = seeds(2)

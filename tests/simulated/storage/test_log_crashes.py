@@ -20,7 +20,7 @@ from streamkeep_broker.log.producers.producer_states import Duplicate
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING
 from streamkeep_common.errors import DuplicateSequenceError
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.seeds import seeds
+from tests.simulator.seeds import seeds
 from tests.support.broker.logs import (
     NOW_MS,
     append,

@@ -7,9 +7,9 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.seeds import seeds
-from tests.sim.simulation import Simulation, run_simulation
 from tests.simulated.storage.log_follower import Follower
+from tests.simulator.seeds import seeds
+from tests.simulator.simulation import Simulation, run_simulation
 
 LIVES = 6
 SEEDS = seeds(40)

@@ -12,8 +12,8 @@ from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_proto.v1 import broker_pb2
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.seeds import seeds
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.seeds import seeds
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import TOPIC_ID, Host, append, create, read_all
 
 LIVES = 5

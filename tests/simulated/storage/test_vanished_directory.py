@@ -6,9 +6,9 @@ from functools import partial
 import pytest
 
 from streamkeep_common.errors import StorageFailedError
-from tests.sim.journal.accidents import VANISHINGS, contents, expect, the_directory_vanishes
-from tests.sim.journal.damage import JOURNAL, RECORDS, journaled
-from tests.sim.simulation import run_simulation
+from tests.simulator.journal.accidents import VANISHINGS, contents, expect, the_directory_vanishes
+from tests.simulator.journal.damage import JOURNAL, RECORDS, journaled
+from tests.simulator.simulation import run_simulation
 from tests.support.broker.host import Host, acknowledge, create
 from tests.unit.broker.simulated import simulated
 

@@ -20,8 +20,8 @@ from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.run import Run
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.topology.planner import plan
-from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over
+from tests.simulator.regions import in_two_regions, play
 
 KEYED = "app.n.keyed"
 KEYS = [b"a", b"b", b"c", b"d"]

@@ -12,13 +12,13 @@ from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep_common.methods import ENABLE_TIER
 from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest
-from tests.sim.bucket import SimBucket
-from tests.sim.regions import Region, Regions
-from tests.sim.seed_run import until
-from tests.sim.simulation import run_simulation
-from tests.sim.tiers.scenes import FIRST, T, offloaded, play
-from tests.sim.tiers.world import BROKER_SETTINGS, TIERED, shortened
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.bucket import SimBucket
+from tests.simulator.regions import Region, Regions
+from tests.simulator.seed_run import until
+from tests.simulator.simulation import run_simulation
+from tests.simulator.tiers.scenes import FIRST, T, offloaded, play
+from tests.simulator.tiers.world import BROKER_SETTINGS, TIERED, shortened
+from tests.simulator.whole_cluster import WholeCluster
 
 
 def test_a_queue_gets_every_job_from_the_bucket_after_an_outage():

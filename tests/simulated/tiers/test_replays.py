@@ -5,9 +5,9 @@ import pytest
 from streamkeep import Admin, Consumer, Producer
 from streamkeep_broker.tier import blocks, uploading
 from streamkeep_common.errors import CorruptLogError
-from tests.sim.bucket import SimBucket
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.bucket import SimBucket
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 BLOCK_BYTES, PARTITIONS, RECORDS = 16_000, 8, 40
 

@@ -8,11 +8,11 @@ import asyncio
 import pytest
 
 from streamkeep_broker.log.directories import tier_note
-from tests.sim.journal.accidents import contents, put
-from tests.sim.seeds import seeds
-from tests.sim.tiers.accidents import ACCIDENTS
-from tests.sim.tiers.scenes import SCENES, T, offloaded, play
-from tests.sim.tiers.story import run_seed
+from tests.simulator.journal.accidents import contents, put
+from tests.simulator.seeds import seeds
+from tests.simulator.tiers.accidents import ACCIDENTS
+from tests.simulator.tiers.scenes import SCENES, T, offloaded, play
+from tests.simulator.tiers.story import run_seed
 
 
 @pytest.mark.parametrize("seed", seeds(1))

@@ -6,8 +6,8 @@ make sim WORLD=kafka-transactions SEED=17 (with its trace)
 
 import pytest
 
-from tests.sim.kafka_transactions.story import run_seed
-from tests.sim.seeds import seeds
+from tests.simulator.kafka_transactions.story import run_seed
+from tests.simulator.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(2))

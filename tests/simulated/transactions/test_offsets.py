@@ -13,8 +13,8 @@ from streamkeep.serializers import STR
 from streamkeep_broker.groups import offsets as group_offsets
 from streamkeep_broker.transactions.host_calls import HostCalls
 from streamkeep_common.image import ClusterImage
-from tests.sim.seed_run import until
-from tests.sim.transactions.stage import play, staged, write_both
+from tests.simulator.seed_run import until
+from tests.simulator.transactions.stage import play, staged, write_both
 
 
 async def copy(consumer, producer):

@@ -9,7 +9,7 @@ from streamkeep import errors
 from streamkeep_broker.transactions import host, machine
 from streamkeep_common.topics import partition_of_transactional_id
 from streamkeep_proto.v1.transactions_pb2 import TRANSACTION_PREPARE_COMMIT
-from tests.sim.transactions.stage import commit_one, play, staged, write_both
+from tests.simulator.transactions.stage import commit_one, play, staged, write_both
 
 
 @staged(brokers=3)

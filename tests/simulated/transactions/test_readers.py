@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamkeep import Consumer, TopicPartition
-from tests.sim.transactions.stage import commit_one, staged
+from tests.simulator.transactions.stage import commit_one, staged
 
 OUT = TopicPartition("out", 0)
 

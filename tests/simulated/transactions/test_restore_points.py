@@ -15,7 +15,7 @@ from streamkeep_proto.v1.restore_points_pb2 import (
     ReleaseCommitsRequest,
     TakeRestorePointRequest,
 )
-from tests.sim.transactions.stage import commit_one, play, staged, write_both
+from tests.simulator.transactions.stage import commit_one, play, staged, write_both
 
 
 async def call(stage, method, request, broker=1):

@@ -5,10 +5,10 @@ make sim WORLD=transactions SEEDS=200 FROM=0        make sim WORLD=transactions 
 
 import pytest
 
-from tests.sim.seeds import seeds
-from tests.sim.transactions import races
-from tests.sim.transactions.stage import play
-from tests.sim.transactions.story import run_seed
+from tests.simulator.seeds import seeds
+from tests.simulator.transactions import races
+from tests.simulator.transactions.stage import play
+from tests.simulator.transactions.story import run_seed
 
 
 @pytest.mark.parametrize("seed", seeds(1))

@@ -11,7 +11,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.records import Codec, RecordColumns, decode_batch
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
-from tests.sim.clock import EPOCH_MS
+from tests.simulator.clock import EPOCH_MS
 from tests.support.broker.host import TOPIC_ID, Host, until_flushed
 from tests.support.record_batches import encode_batch
 

@@ -12,9 +12,9 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.records.codecs import Codec
 from streamkeep_common.settings import BrokerSettings, TopicSettings
 from streamkeep_proto.v1.records_pb2 import RecordBatch
-from tests.sim.clock import EPOCH_MS
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation
 from tests.support.record_batches import encode_batch
 
 DISK1, DISK2 = Path("/disk1"), Path("/disk2")

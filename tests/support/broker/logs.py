@@ -19,7 +19,7 @@ from streamkeep_common.records.codecs import Codec
 from streamkeep_common.seams import Disk, Worker
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.record_batches import encode_batch
 
 T = TypeVar("T")

@@ -17,7 +17,7 @@ from streamkeep_broker.kafka.wire.handshake import (
     SaslHandshakeRequest,
 )
 from streamkeep_local.certificates import Authority
-from tests.security.provider import Provider
+from tests.integration.security.provider import Provider
 from tests.support.kafka.raw_client import RawClient
 from tests.support.ports import reserve_address
 

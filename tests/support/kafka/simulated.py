@@ -3,8 +3,8 @@
 from contextlib import AsyncExitStack
 
 from streamkeep import Admin
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 from tests.support.kafka.raw_client import RawClient
 
 LISTENER = {"listeners.kafka.listen": "localhost:9092", "listeners.kafka.protocol": "kafka"}

@@ -7,7 +7,7 @@ in the order in which they happened; a broken promise raises InvariantError.
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
-from tests.sim.violation import require
+from tests.simulator.violation import require
 
 ORDERS, INVOICES, BALANCES = "orders", "invoices", "balances"
 """Writers fill orders and the compacted balances; processors make one invoice of each order."""

@@ -15,8 +15,8 @@ from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import BrokerSettings
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import DeletedRecords, DeleteRecordsPartition, DeleteRecordsRequest
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation
 from tests.support.broker.clients import Fetcher, Producer, item, make_batch
 from tests.support.waiting import until
 from tests.unit.broker.replicated_coordinator import ReplicatedCoordinator

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 
 Scenario = Callable[[Simulation], Coroutine[Any, Any, None]]
 

@@ -12,8 +12,8 @@ import pytest
 
 from streamkeep_common.seams import RpcError
 from streamkeep_proto.v1 import errors_pb2
-from tests.sim.seeds import seeds
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.seeds import seeds
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.clients import Producer, item, make_batch
 from tests.unit.broker.world import TOPIC, OneBroker
 

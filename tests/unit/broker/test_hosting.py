@@ -19,7 +19,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.topics import partition_of_group, partition_of_transactional_id
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
-from tests.sim.clock import SimClock
+from tests.simulator.clock import SimClock
 from tests.support.group_world import GroupWorld
 
 

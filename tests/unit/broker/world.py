@@ -9,8 +9,8 @@ from typing import Any
 from streamkeep_broker.broker import Broker
 from streamkeep_common.seams import Channel
 from streamkeep_common.settings import BrokerSettings
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation
 from tests.support.broker.clients import Fetcher, Producer
 from tests.support.waiting import until
 from tests.unit.broker.coordinator import FakeCoordinator

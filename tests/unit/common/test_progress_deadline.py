@@ -6,7 +6,7 @@ import pytest
 
 from streamkeep_common.errors import UnavailableError, UnknownTopicError
 from streamkeep_common.progress import ProgressDeadline
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 from tests.support.clock import ManualClock
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamkeep_common.seams.running_time import JITTER_S, TICK_S, RunningClock, RunningTimeout, RunningTimer
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 
 
 def on_machine(story):

@@ -14,7 +14,7 @@ from streamkeep.testing import Cluster
 from streamkeep_common.seams import RpcError
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_halves, start_task
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 from tests.unit.common.seams.real_service import TALK, listening
 
 

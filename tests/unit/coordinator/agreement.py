@@ -17,7 +17,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_coordinator.consensus import StateMachine
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry, MetadataRecord, NoOpRecord
-from tests.sim.processes import SimProcess
+from tests.simulator.processes import SimProcess
 
 
 class FakeMember:

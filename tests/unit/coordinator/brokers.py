@@ -14,7 +14,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     SessionResponse,
 )
 from streamkeep_proto.v1.errors_pb2 import Error
-from tests.sim.simulation import Machine
+from tests.simulator.simulation import Machine
 
 
 class Broker:

@@ -25,7 +25,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     QuorumMember,
     QuorumRecord,
 )
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 from tests.unit.coordinator.agreement import FakeQuorum
 from tests.unit.coordinator.brokers import Broker
 

@@ -15,7 +15,7 @@ from streamkeep_coordinator.storage.storage import Storage
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import WatchRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumRequest
-from tests.sim.seeds import seeds
+from tests.simulator.seeds import seeds
 from tests.unit.coordinator.world import DATA, OneCoordinator, simulate
 
 

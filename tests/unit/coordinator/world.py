@@ -18,8 +18,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     NewTopic,
     PartitionInfo,
 )
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 from tests.unit.coordinator.brokers import Broker
 
 ADDRESS = "coordinator:7101"

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.kubernetes.cluster import Cluster
-from tests.kubernetes.releases import tenant_namespace
+from tests.trials.kubernetes.cluster import Cluster
+from tests.trials.kubernetes.releases import tenant_namespace
 
 
 class OneBroker(Cluster):

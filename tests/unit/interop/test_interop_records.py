@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import json
 
-from tests.interop.records import PARTITIONS, Record, differences, expected, flights, from_item, to_line
+from tests.trials.interop.records import (
+    PARTITIONS,
+    Record,
+    differences,
+    expected,
+    flights,
+    from_item,
+    to_line,
+)
 
 SENT = [Record(None, 5, b"UA", b"value"), Record(2, 6, None, None, (("a", b"1"),))]
 AT = 4  # where the key UA goes: see docs/reference/clients.md

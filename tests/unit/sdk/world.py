@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from streamkeep import Client
 from streamkeep_common.seams.clock import Clock
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 from tests.unit.sdk.fakes.cluster import FakeCluster
 
 T = TypeVar("T")

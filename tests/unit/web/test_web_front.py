@@ -15,7 +15,7 @@ from streamkeep.web.options import FrontOptions
 from streamkeep.web.refusals import RefusalError
 from streamkeep.web.visitors import IDLE_S, Identity, Visitors
 from streamkeep_common.tasks import cancel_and_wait
-from tests.sim.simulation import run_simulation
+from tests.simulator.simulation import run_simulation
 
 CALL = Call("192.0.2.1", "GET /")
 ANN = Password("ann", "right")

@@ -12,8 +12,8 @@ import pytest
 from streamkeep_broker.log.compaction import latest_offsets
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_common.records import Codec, decode_batch
-from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import NEVER, make_table, read_batches, read_columns
 from tests.support.broker.host import Host, batch_of, until_flushed
 from tests.support.record_batches import encode_batch

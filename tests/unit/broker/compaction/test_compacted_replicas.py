@@ -3,7 +3,7 @@ anywhere."""
 
 from __future__ import annotations
 
-from tests.sim.clock import EPOCH_MS
+from tests.simulator.clock import EPOCH_MS
 from tests.support.broker.clients import Producer, item
 from tests.support.broker.compacted_table import read_columns
 from tests.support.record_batches import encode_batch

@@ -8,8 +8,8 @@ import pytest
 
 from streamkeep_common.records import CONTROL, TRANSACTIONAL
 from streamkeep_common.records.compacted import Stamp, compacted_frame
-from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import run_simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.simulation import run_simulation
 from tests.support.broker.compacted_table import NEVER, make_table, read_batches
 from tests.support.broker.host import Host, until_flushed
 from tests.unit.broker.log.transactional import PLAIN_PRODUCER, History, read_committed

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.compacted_table import Table, make_table, read_batches, read_columns
 from tests.support.broker.host import Host
 from tests.unit.broker.simulated import simulated

@@ -6,7 +6,7 @@ import errno
 
 import pytest
 
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import NEVER, make_table
 from tests.support.broker.host import Host
 from tests.unit.broker.cluster import Cluster, replicated

@@ -13,8 +13,8 @@ import pytest
 
 from streamkeep_common.records import decode_batch
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import NEVER, Table, make_table
 from tests.support.broker.host import Host
 

@@ -12,7 +12,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import DuplicateSequenceError
 from streamkeep_common.limits import MAX_BATCH_BYTES, MIB
 from streamkeep_common.settings import TopicSettings
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.compacted_table import NEVER, Table, make_table, read_batches
 from tests.support.broker.host import Host, until_flushed
 from tests.unit.broker.simulated import simulated

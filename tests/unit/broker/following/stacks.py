@@ -27,8 +27,8 @@ from streamkeep_proto.v1.errors_pb2 import SHUTTING_DOWN, Error, LeaderHint
 from streamkeep_proto.v1.metadata_pb2 import BrokerRecord
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 from streamkeep_proto.v1.replication_pb2 import FollowerHello
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation
 from tests.support.broker.clients import make_batch
 from tests.support.broker.cycle import cycle_of
 from tests.unit.broker.replication.led import Pending

@@ -5,7 +5,7 @@ from __future__ import annotations
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.methods import REPLICATE
 from streamkeep_proto.v1.replication_pb2 import FollowStart, ReplicateRequest
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.unit.broker.following.stacks import MIB, SHARED, TOPIC_ID, Stacks
 from tests.unit.broker.simulated import simulated
 

@@ -9,7 +9,7 @@ import pytest
 
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import DiskFullError
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.unit.broker.following.stacks import SHARED, TOPIC_ID, Stack, Stacks
 from tests.unit.broker.simulated import simulated
 

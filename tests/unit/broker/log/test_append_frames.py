@@ -9,7 +9,7 @@ import pytest
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptBatchError, InvalidBatchError, StreamkeepError
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES, LAYOUT_VERSION, batch_to_frame
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import (
     NOW_MS,
     append,

@@ -6,7 +6,7 @@ import pytest
 
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING
 from streamkeep_broker.log.segment.files import leftover_names, offset_path
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import (
     PATH,
     VALUES,

@@ -6,7 +6,7 @@ import pytest
 
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptLogError
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.broker.logs import append, flush, make_batch, make_disk, open_log, publish
 
 

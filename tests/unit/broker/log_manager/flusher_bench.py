@@ -13,7 +13,7 @@ from streamkeep_broker.log.directories.flush_timer import FlushTimer
 from streamkeep_broker.log.directories.flusher import Flusher
 from streamkeep_broker.log.segment.file_cache import CachedFile, FileCache
 from streamkeep_broker.log.segment.page_cache import Unread
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.unit.broker.log_manager.hand_worker import HandWorker
 
 ROOT = Path("/data")

@@ -9,7 +9,7 @@ import pytest
 
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, read_checkpoints, write_checkpoints
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 
 ROOT = Path("/data")
 

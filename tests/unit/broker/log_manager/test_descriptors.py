@@ -10,7 +10,7 @@ import pytest
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1 import broker_pb2
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import (
     Host,
     acknowledge,

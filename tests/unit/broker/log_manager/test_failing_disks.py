@@ -11,7 +11,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptLogError, DiskStalledError, StorageFailedError
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1 import broker_pb2
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import (
     DISK1,
     MIB,

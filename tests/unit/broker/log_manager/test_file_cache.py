@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from streamkeep_broker.log.segment.file_cache import FileCache
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 
 ROOT = Path("/data")
 

@@ -12,7 +12,7 @@ from streamkeep_common.errors import DiskFullError
 from streamkeep_common.seams import FileSystemSpace
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1 import broker_pb2
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import (
     DISK1,
     JOURNAL_BYTES,

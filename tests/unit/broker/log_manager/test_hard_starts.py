@@ -8,7 +8,7 @@ import errno
 import pytest
 
 from streamkeep_common.errors import StorageFailedError
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import TOPIC_ID, Host, acknowledge, append, create, read_all
 from tests.unit.broker.simulated import simulated
 

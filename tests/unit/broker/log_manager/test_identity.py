@@ -17,7 +17,7 @@ from streamkeep_broker.log.directories.identity import (
 )
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.seams.real.disk import RealDisk
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 
 ROOT = Path("/data/one")
 

@@ -8,7 +8,7 @@ from typing import cast
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.maintenance import LogMaintenance
 from streamkeep_broker.log.retention_clock import RetentionClock
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import ONE, TWO, Host
 from tests.unit.broker.simulated import simulated
 

@@ -10,7 +10,7 @@ from streamkeep_broker.log.directories import backlog
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError
 from streamkeep_common.errors import ClusterMismatchError, StorageFailedError
 from streamkeep_common.settings import TopicSettings
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import (
     MIB,
     ONE,

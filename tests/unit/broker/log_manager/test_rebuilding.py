@@ -20,7 +20,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.records import decode_batch
 from streamkeep_proto.v1 import broker_pb2
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import (
     MIB,
     ONE,

@@ -14,8 +14,8 @@ from streamkeep_broker.log.recovery.checkpoints import read_checkpoints
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1 import broker_pb2
-from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.clock import EPOCH_MS
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.support.broker.host import (
     MIB,
     ONE,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import ONE, TOPIC_ID, TWO, Host, acknowledge, create, read_all
 from tests.unit.broker.simulated import simulated
 

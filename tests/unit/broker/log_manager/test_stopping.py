@@ -1,7 +1,7 @@
 """A shutdown takes as long as its logs need, but does not wait for a disk that has hung."""
 
 from streamkeep_broker.log.manager import STOP_TIMEOUT_S
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.host import Host, acknowledge, append, create
 from tests.unit.broker.simulated import simulated
 

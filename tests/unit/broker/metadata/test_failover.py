@@ -15,7 +15,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.methods import INIT_PRODUCER
 from streamkeep_proto.v1.broker_pb2 import InitProducerRequest
 from streamkeep_proto.v1.metadata_pb2 import FeatureLevelRecord, MetadataRecord, QuorumMember, QuorumRecord
-from tests.sim.simulation import Machine
+from tests.simulator.simulation import Machine
 from tests.support.broker.clients import item, make_batch
 from tests.unit.broker.coordinator import FakeCoordinator
 from tests.unit.broker.world import COORDINATOR, TOPIC, OneBroker, simulated

@@ -22,7 +22,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     ReportReplicasRequest,
     ReportReplicasResponse,
 )
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 
 OWN = 1
 

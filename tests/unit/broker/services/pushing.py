@@ -30,7 +30,7 @@ from streamkeep_proto.v1.replication_pb2 import (
     ReplicateRequest,
     ReplicateResponse,
 )
-from tests.sim.simulation import Simulation
+from tests.simulator.simulation import Simulation
 from tests.support.broker.clients import make_batch
 from tests.support.broker.cycle import cycle_of
 from tests.support.broker.host import TOPIC_ID, Host, create

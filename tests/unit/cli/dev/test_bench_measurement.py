@@ -9,8 +9,8 @@ from streamctl.commands.bench import runs
 from streamctl.commands.bench.figures import Setup
 from streamctl.commands.bench.measurement import Measurement
 from streamkeep import Admin
-from tests.sim.simulation import Simulation, run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.simulation import Simulation, run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 def test_what_was_measured_until_an_interruption_is_kept_with_the_time_that_it_took() -> None:

@@ -18,7 +18,7 @@ from streamkeep_common.errors import (
     UnavailableError,
 )
 from streamkeep_common.retry import RetryPolicy
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 Answer = Callable[[], Awaitable[str]]
 PACE = RetryPolicy(first_wait_ms=50, max_wait_ms=100)

@@ -14,7 +14,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import ServerStream, Service
 from streamkeep_common.seams.real.network import GrpcNetwork
-from tests.sim.contracts.worlds import eventually
+from tests.simulator.contracts.worlds import eventually
 from tests.unit.common.seams.real_service import ASK, TALK, listening, talk
 
 CLIENT = """

@@ -12,7 +12,7 @@ from h2.events import PingReceived, RequestReceived
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_common.seams.http2 import connection
 from streamkeep_common.seams.http2.channel import Http2Channel
-from tests.sim.contracts.service import TALK, fails_with
+from tests.simulator.contracts.service import TALK, fails_with
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from streamkeep_common.seams.real.workers import RealWorkers
-from tests.sim.contracts.worlds import eventually
+from tests.simulator.contracts.worlds import eventually
 
 
 def thread_named(name: str) -> threading.Thread:

@@ -13,7 +13,7 @@ from streamkeep_coordinator.storage.errors import DataDirectoryError
 from streamkeep_coordinator.storage.identity import pack_identity
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumRequest, ProbeRequest
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.unit.coordinator.quorum.trio import Node, Quorum, simulate
 
 

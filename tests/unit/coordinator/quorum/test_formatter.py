@@ -15,8 +15,8 @@ from streamkeep_coordinator.quorum.local import LocalCoordinator
 from streamkeep_coordinator.storage.directory import DataDirectory
 from streamkeep_coordinator.storage.storage import Storage
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Simulation, run_simulation
 
 DATA = Path("/data")
 CLUSTER, OTHER = "c" * 22, "o" * 22

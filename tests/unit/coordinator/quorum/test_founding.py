@@ -14,7 +14,7 @@ from streamkeep_proto.v1.raft_pb2 import (
     InitializeClusterResponse,
     ProbeRequest,
 )
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.unit.coordinator.quorum.trio import Node, Quorum, address, simulate
 
 

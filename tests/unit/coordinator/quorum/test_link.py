@@ -10,7 +10,7 @@ from streamkeep_coordinator.quorum.transport import Transport
 from streamkeep_coordinator.storage.identity import Identity
 from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import RaftEnvelope, RaftRefusal
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 
 ADDRESS = "coordinator-2:7101"
 

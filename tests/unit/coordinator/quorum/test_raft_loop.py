@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from streamkeep_common.seams import Clock
 from streamkeep_coordinator.quorum.raft_loop import RaftLoop
 from streamkeep_coordinator.raft import Write
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.simulation import Simulation, run_simulation
 from tests.unit.coordinator.raft.nodes import make_node, quorum_of
 
 

@@ -23,8 +23,8 @@ from streamkeep_proto.v1.raft_pb2 import (
     SnapshotHeader,
     SnapshotInstalled,
 )
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Simulation, run_simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Simulation, run_simulation
 
 DATA = Path("/data")
 SNAPSHOT = SnapshotId(7, 2)

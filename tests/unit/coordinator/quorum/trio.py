@@ -39,8 +39,8 @@ from streamkeep_proto.v1.raft_pb2 import (
     RemoveCoordinatorRequest,
     TransferLeadershipRequest,
 )
-from tests.sim.disk import SimDisk
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.disk import SimDisk
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 PORT = 7101
 

@@ -11,7 +11,7 @@ from streamkeep_coordinator.storage.force import ForcedRecovery, recover_by_forc
 from streamkeep_coordinator.storage.hard_state import HardState
 from streamkeep_coordinator.storage.storage import Recovered, Storage
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry, QuorumMember, QuorumRecord
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.coordinator_directories import DIRECTORY, SEGMENT, crash_at_sync, entry, new_disk
 
 CLUSTER = "c" * 22

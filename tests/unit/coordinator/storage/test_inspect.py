@@ -9,7 +9,7 @@ from streamkeep_coordinator.storage.hard_state import HardState
 from streamkeep_coordinator.storage.inspect import Item, Kind, inspect
 from streamkeep_coordinator.storage.snapshots import SnapshotId
 from streamkeep_coordinator.storage.storage import Storage
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.coordinator_directories import (
     DIRECTORY,
     MARKS,

@@ -12,7 +12,7 @@ from streamkeep_coordinator.storage.hard_state import HARD_STATE_BYTES, HardStat
 from streamkeep_coordinator.storage.marks import MARK_BYTES
 from streamkeep_coordinator.storage.snapshots import ReceivedSnapshot, SnapshotId
 from streamkeep_coordinator.storage.storage import Storage
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.coordinator_directories import (
     DIRECTORY,
     MARKS,

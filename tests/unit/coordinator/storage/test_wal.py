@@ -14,7 +14,7 @@ from streamkeep_coordinator.storage.segment import START_BYTES
 from streamkeep_coordinator.storage.snapshots import SnapshotId
 from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
-from tests.sim.disk import SimDisk
+from tests.simulator.disk import SimDisk
 from tests.support.coordinator_directories import (
     DIRECTORY,
     SEGMENT,

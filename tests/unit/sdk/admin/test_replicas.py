@@ -63,7 +63,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     TopicListing,
 )
 from streamkeep_proto.v1.replication_pb2 import HashReplicasRequest, HashReplicasResponse, ReplicaHash
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 COORDINATOR = "coordinator:7101"
 TOPIC_ID = b"t" * 16

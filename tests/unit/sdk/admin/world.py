@@ -66,7 +66,7 @@ from streamkeep_proto.v1.settings_pb2 import (
     DescribeProcessSettingsRequest,
     DescribeProcessSettingsResponse,
 )
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 COORDINATOR = "coordinator:7101"
 TOPIC_ID = b"t" * 16

@@ -1,6 +1,6 @@
 """What is committed when a program fails, and what a program that recovers may still decide for itself.
 
-tests/sim/programs checks that nothing is lost. These tests fix the exact offsets, and cover threads.
+tests/simulator/programs checks that nothing is lost. These tests fix the exact offsets, and cover threads.
 """
 
 import asyncio

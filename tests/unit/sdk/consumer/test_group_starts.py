@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from streamkeep import Admin, Consumer, Producer
-from tests.sim.groups.story import few_offsets_partitions
-from tests.sim.seed_run import until
-from tests.sim.simulation import run_simulation
-from tests.sim.whole_cluster import WholeCluster
+from tests.simulator.groups.story import few_offsets_partitions
+from tests.simulator.seed_run import until
+from tests.simulator.simulation import run_simulation
+from tests.simulator.whole_cluster import WholeCluster
 
 
 def member(client, **options):

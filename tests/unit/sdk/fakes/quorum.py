@@ -55,7 +55,7 @@ from streamkeep_proto.v1.raft_pb2 import (
     InitializeClusterResponse,
     TransferLeadershipRequest,
 )
-from tests.sim.simulation import Machine, Simulation, run_simulation
+from tests.simulator.simulation import Machine, Simulation, run_simulation
 
 R = TypeVar("R", CreateTopicsResponse, DeleteTopicsResponse)
 

@@ -1,0 +1,57 @@
+"""The certificates of the web services, and the one function that builds TLS contexts."""
+
+import asyncio
+import re
+import ssl
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from starlette.responses import JSONResponse
+
+from streamkeep.serializers.registry.admin import RegistryAdmin
+from streamkeep.web.options import FrontOptions
+from streamkeep.web.serving import http_server, listen, running
+from streamkeep_local.certificates import LOOPBACK, Authority
+
+ROOT = Path(__file__).parents[3]
+
+
+@asynccontextmanager
+async def https(certificate, key):
+    server = http_server(
+        JSONResponse(["a"]), FrontOptions(https_certificate_file=certificate, https_key_file=key)
+    )
+    with listen("127.0.0.1", 0) as listener:
+        async with running(server, listener):
+            yield listener.getsockname()[1]
+
+
+@pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
+async def test_a_renewed_certificate_is_served_and_a_half_written_one_is_not(tmp_path, host):
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("web", names=LOOPBACK)
+    async with https(certificate, key) as port:
+        for _ in range(3):
+            good = certificate.read_text()
+            assert await asyncio.to_thread(ssl.get_server_certificate, (host, port)) == good
+            certificate.write_text(authority.issue("other")[0].read_text())
+            assert await asyncio.to_thread(ssl.get_server_certificate, (host, port)) == good
+            authority.issue("web", names=LOOPBACK)
+
+
+async def test_a_registrys_client_needs_no_root_in_its_ca_file(tmp_path):
+    certificate, key = Authority(tmp_path).issue("web", names=LOOPBACK)
+    async with https(certificate, key) as port:
+        registry = RegistryAdmin(f"https://localhost:{port}", ca_file=certificate, timeout_ms=30_000)
+        assert await asyncio.to_thread(registry.subjects) == ["a"]
+
+
+def test_one_function_builds_all_tls_contexts():
+    sources = (
+        it
+        for each in ("broker", "cli", "client", "common", "coordinator")
+        for it in (ROOT / each).rglob("*.py")
+    )
+    builds = re.compile(r"SSLContext\(|create_default_context|ssl_certfile")
+    assert [each.name for each in sources if builds.search(each.read_text())] == ["building.py"]

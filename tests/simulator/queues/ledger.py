@@ -1,0 +1,256 @@
+"""The invariants of a queue, checked against what its workers and hosts do. `ordeal` has two more.
+
+Records are identified by their partition and offset, and a delivery by those and its `delivery_count`. The
+checks run inside the simulated processes, so the first violation is kept for the story to raise.
+"""
+
+from collections import Counter
+from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from streamkeep.queues.jobs import state_of
+from streamkeep.queues.member import QueueMember
+from streamkeep_broker.groups.queues.describe import describe_queue
+from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_common.queues import DEAD_LETTERS, offsets_in, unpack_ranges
+from tests.simulator.violation import InvariantError
+
+COMPLETE = "every committed record is processed or has a dead letter, and no aborted one is delivered"
+EXCLUSIVE = "no record is leased after its acknowledgement was answered"
+ONCE = "a record is delivered again only after a retry, a release or its holder's removal"
+COUNTED = "a record's counts are the failures and losses that happened"
+ORDERED = "no record is leased before the earlier ones of its key are finished"
+DUE = "nothing is leased before it is due, or beyond a member's capacity"
+REPLAYED = "a new host has a state that the previous one wrote, no older than the last stored one"
+EXACTLY_ONCE = "with transactions, each input has exactly one committed result"
+LETTER_FIRST = "a job is settled as dead only after its letter is stored"
+PROCESSED = "only a job whose handler succeeded is acknowledged"
+ACCOUNTED = "the counts of a description add up to the records produced"
+
+ABORTED = b"aborted"
+
+
+def delivery_of(job):
+    return job.partition, job.offset, job.delivery_count
+
+
+class Ledger:
+    """A value is `key:sequence:kind`, where the sequence counts the records of that key."""
+
+    def __init__(self, note, count_letters, *, order, delay_ms):
+        """`count_letters` returns the length of the dead-letter topic, or None if it cannot tell."""
+        self.note = note
+        self._count_letters, self._dead = count_letters, 0
+        self.written = set()
+        self.other_offsets = 0
+        """How many offsets of the topic are aborted records or markers."""
+        self.succeeded = {}
+        """The value of each delivery whose handler ran to its end."""
+        self._is_ordered, self._delay_ms = order == "key", delay_ms
+        self._violation = None
+        self._arrivals, self._releases = Counter(), Counter()
+        self._retries, self._answered_retries = Counter(), Counter()
+        self._answered_acks, self._finished = set(), set()
+        self._removals = 0
+        self._states, self._last_stored = [], 0
+
+    def require(self, holds, invariant, detail):
+        if not holds and self._violation is None:
+            self._violation = InvariantError(invariant, str(detail))
+
+    def raise_violation(self):
+        if self._violation is not None:
+            raise self._violation
+
+    def check_end(self, letters, results, info):
+        """`results` is None unless the workers use transactions. `info` describes the drained queue."""
+        # A crash can repeat a letter, or leave one for a job that succeeds later.
+        lettered, never_done = set(letters), set(letters) - set(self.succeeded.values())
+        buried = len(self.written) - info.acknowledged - info.expired - info.superseded
+        self.require(
+            len(never_done) <= buried <= len(lettered) and info.dead == len(letters), ACCOUNTED, info
+        )
+        missing = self.written - set(self.succeeded.values()) - set(letters)
+        self.require(not missing, COMPLETE, sorted(missing))
+        if results is not None:
+            self.require(
+                sorted(results) == sorted(self.written), EXACTLY_ONCE, Counter(results).most_common(3)
+            )
+        self.raise_violation()
+
+    # --- workers ---
+
+    def arrived(self, job, now_ms):
+        delivery = delivery_of(job)
+        self._arrivals[delivery] += 1
+        self.require(job.value != ABORTED, COMPLETE, job)
+        self.require(self._arrivals[delivery] <= 1 + self._releases[delivery], ONCE, job)
+        self.require(state_of(job).lease.failures <= self._retries[delivery[:2]], COUNTED, job)
+        self.require(state_of(job).lease.losses <= self._removals, COUNTED, job)
+        self.require(self._delay_ms is None or now_ms >= job.timestamp_ms + self._delay_ms, DUE, job)
+        if self._is_ordered and job.value != ABORTED:
+            key, sequence = _position(job)
+            self.require(sequence == 0 or (key, sequence - 1) in self._finished, ORDERED, job)
+        if state_of(job).lease.losses:
+            self.note("lost job delivered")
+
+    def settled(self, job, outcome):
+        self.note(f"job {outcome}")
+        if outcome in ("acknowledged", "staged"):
+            self.require(delivery_of(job) in self.succeeded, PROCESSED, job)
+        if outcome == "dead":
+            self._dead += 1
+            self.require(
+                (letters := self._count_letters()) is None or letters >= self._dead, LETTER_FIRST, job
+            )
+        if outcome == "released":
+            self._releases[delivery_of(job)] += 1
+        elif outcome == "retried":
+            self._retries[job.partition, job.offset] += 1
+        else:
+            self._finished.add(_position(job))
+
+    def answered(self, settlement):
+        for ranges in (settlement.acknowledged, settlement.dead):
+            self._answered_acks |= offsets_in(unpack_ranges(ranges))
+        self._answered_retries.update(offsets_in(unpack_ranges(settlement.retried)))
+
+    # --- hosts ---
+
+    def checked_link(self, queue, link, response):
+        """Check the leases as they are decided, but count a violation only if they are sent. A deposed host
+        may decide anything, as long as it cannot store it."""
+        problems = []
+        for lease in response.queue.leases:
+            for record in offsets_in(unpack_ranges(lease.ranges)):
+                problems += [(EXCLUSIVE, record)] * (record in self._answered_acks)
+                problems += [(COUNTED, record)] * (lease.failures < self._answered_retries[record])
+        member_id = next(name for name, each in queue.links.items() if each is link)
+        problems += [(DUE, member_id)] * (queue.dispatcher.leased_to(member_id) > link.request.capacity)
+
+        def send(*arguments):
+            for invariant, detail in problems:
+                self.require(False, invariant, detail)
+            link.send(*arguments)
+
+        return SimpleNamespace(send=send)
+
+    def removed(self, count):
+        self._removals += count
+
+    def wrote(self, queue, slot):
+        self.note("snapshot written" if slot == 0 else "change written")
+        self.check_counts(queue)
+        self._states.append(_canonical(queue.state))
+        number = len(self._states) - 1
+        queue._store.when_stored(lambda: setattr(self, "_last_stored", max(self._last_stored, number)))
+
+    def check_counts(self, queue):
+        """Letters are counted late, so the jobs that workers have settled as dead stand in for them."""
+        info = describe_queue(queue, 0)
+        ends = [
+            each.high_watermark for number, each in queue.reader.sources.items() if number != DEAD_LETTERS
+        ]
+        unfinished = info.backlog + info.leased + info.waiting + info.blocked
+        missing = sum(ends) - unfinished - info.acknowledged - info.expired - info.superseded
+        # An end that is not current yet can only be too low.
+        is_exact = missing <= self._dead + self.other_offsets and (missing >= 0 or info.is_incomplete)
+        self.require(is_exact, ACCOUNTED, info)
+
+    def loaded(self, queue):
+        state = _canonical(queue.state)
+        if not self._states:
+            self._states.append(state)
+            return
+        self.note("queue loaded" + " with unfinished records" * bool(queue.state.range_count))
+        self.require(state in self._states[self._last_stored :], REPLAYED, state)
+
+
+def _position(job):
+    key, sequence, _ = job.value.split(b":")
+    return key, int(sequence)
+
+
+def _canonical(state):
+    return repr(state.header), sorted(state.cursors.items()), sorted(state.holders.items()), sorted(state)
+
+
+def _worker_hooks(ledger):
+    def receive_lease(correct, member, message, now_s):
+        known = len(member._unstarted)
+        correct(member, message, now_s)
+        for job in list(member._unstarted)[known:]:
+            ledger.arrived(job, member.client.clock.now_ms())
+
+    def finish(correct, member, job, outcome, *delay):
+        ledger.settled(job, outcome)
+        correct(member, job, outcome, *delay)
+
+    def give_up_jobs(correct, member):
+        for job in member._held:
+            ledger.settled(job, "released")
+        correct(member)
+
+    def stage(correct, member, jobs):
+        ranges = correct(member, jobs)
+        for job in jobs:
+            ledger.settled(job, "staged")
+        return ranges
+
+    def receive(correct, member, response):
+        for settlement, _ in member._settlements._unanswered:
+            if settlement.number <= response.queue.settled:
+                ledger.answered(settlement)
+        correct(member, response)
+
+    on_member = {"_receive_lease": receive_lease, "_finish": finish, "_give_up_jobs": give_up_jobs}
+    return {QueueMember: {**on_member, "stage": stage, "receive": receive}}
+
+
+def _host_hooks(ledger):
+    def leases(correct, queue, turn):
+        if queue.dispatcher.is_rebuilding:  # A host that is rereading seldom writes.
+            ledger.check_counts(queue)
+        return [(ledger.checked_link(queue, *each[:2]), *each[1:]) for each in correct(queue, turn)]
+
+    def forget_departed(correct, queue):
+        before = len(queue.state.holders)
+        correct(queue)
+        ledger.removed(before - len(queue.state.holders))
+
+    def append(correct, queue, slot, value):
+        correct(queue, slot, value)
+        ledger.wrote(queue, slot)
+
+    def start(correct, queue):
+        ledger.loaded(queue)
+        correct(queue)
+
+    return {
+        HostedQueue: {
+            "_leases": leases,
+            "_forget_departed": forget_departed,
+            "_append": append,
+            "start": start,
+        }
+    }
+
+
+@contextmanager
+def watching(ledger, queue):
+    """Report to the ledger what the shipping classes do for the queue of this name."""
+    hooks = _worker_hooks(ledger) | _host_hooks(ledger)
+    with ExitStack() as stack:
+        for owner, methods in hooks.items():
+            for name, hook in methods.items():
+                stack.enter_context(patch.object(owner, name, _around(getattr(owner, name), hook, queue)))
+        yield
+
+
+def _around(correct, hook, queue):
+    def call(owner, *arguments):
+        name = owner.group.name if isinstance(owner, HostedQueue) else owner.queue
+        return hook(correct, owner, *arguments) if name == queue else correct(owner, *arguments)
+
+    return call

@@ -1,0 +1,216 @@
+"""Replication broken on purpose."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+from streamkeep_broker.log.background import cleaner
+from streamkeep_broker.replication.following.divergence import TruncateTo
+from streamkeep_broker.replication.following.replica import FollowingReplica
+from streamkeep_broker.replication.leading.followers import Followers
+from streamkeep_broker.replication.leading.isr_changes import Candidate
+from streamkeep_broker.replication.leading.leadership import Leadership
+from streamkeep_broker.replication.leading.progress import FollowerProgress
+from streamkeep_common.image import ClusterImage, LeaderAndIsr, PartitionImage, TopicImage
+from streamkeep_coordinator.metadata import elections
+from streamkeep_coordinator.metadata.leadership import alter_partitions, reelection
+from streamkeep_coordinator.metadata.leadership.alter_partitions import _Altering
+from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
+from streamkeep_proto.v1.replication_pb2 import FollowStart
+from tests.simulator.disk.files import SimFile
+from tests.simulator.mutant import Mutant, look_with
+from tests.simulator.replication.story import run_seed
+
+
+def in_the_simulated_cluster(seed: int) -> str:
+    return look_with(run_seed, seed)
+
+
+def in_a_cluster_with_compaction(seed: int) -> str:
+    return look_with(run_seed, seed) if seed % 2 else ""
+
+
+@contextmanager
+def acknowledge_before_flush() -> Iterator[None]:
+    """A leader counts what a follower has in its log as if that was on its disk."""
+
+    def acknowledged_end(self: FollowerProgress, _durability: str) -> int:
+        return self.log_end_offset
+
+    with patch.object(FollowerProgress, "acknowledged_end", acknowledged_end):
+        yield
+
+
+@contextmanager
+def elect_outside_the_isr() -> Iterator[None]:
+    """Whoever lives may lead rather than nobody, as Kafka did by default until 0.11."""
+    rightly = elections.elect
+
+    def elect(image: ClusterImage, partition: PartitionImage, **options: Any) -> LeaderAndIsr:
+        return rightly(image, partition, **{**options, "unclean": True})
+
+    with ExitStack() as stack:
+        for module in (reelection, alter_partitions):
+            stack.enter_context(patch.object(module, "elect", elect))
+        yield
+
+
+@contextmanager
+def truncate_to_the_high_watermark() -> Iterator[None]:
+    """Whoever begins to follow cuts what lies above its watermark, as Kafka did before KIP-101."""
+    rightly = FollowingReplica.start
+    cut_in: dict[FollowingReplica, int] = {}
+
+    def start(self: FollowingReplica, subscription: int) -> FollowStart | None:
+        log, state = self._log, self._state
+        if cut_in.get(self) == state.leader_epoch or log.log_end_offset <= log.high_watermark or log.defects:
+            return rightly(self, subscription)
+        cut_in[self] = state.leader_epoch
+        self._leave_stream(None)
+        self._carry_out(state._cut(TruncateTo(log.high_watermark)))
+        return None
+
+    with patch.object(FollowingReplica, "start", start):
+        yield
+
+
+@contextmanager
+def forget_producers() -> Iterator[None]:
+    """A new leader knows nothing of the producers whose batches it has, and takes any sequence for new."""
+    rightly = Leadership.__init__
+
+    def begin(self: Leadership, *arguments: Any, **named: Any) -> None:
+        rightly(self, *arguments, **named)
+        self._log.producers._states.clear()
+
+    with patch.object(Leadership, "__init__", begin):
+        yield
+
+
+@contextmanager
+def count_fenced_followers() -> Iterator[None]:
+    """Whoever follows is let into the in-sync set, whether the coordinators count on its broker or not."""
+    candidate, trouble = Followers._candidate, _Altering._trouble
+
+    def as_if_live(self: Followers, *arguments: Any) -> Candidate:
+        return candidate(self, *arguments)._replace(live=True)
+
+    def trouble_but_fencing(self: _Altering, current: PartitionImage, member: InSyncMember) -> str | None:
+        told = trouble(self, current, member)
+        return None if told == "is fenced" else told
+
+    def as_proposed(self: _Altering, _topic: TopicImage, current: PartitionImage, isr: Any) -> LeaderAndIsr:
+        members = tuple(each for each in current.replicas if each in isr)
+        return LeaderAndIsr(members, (), current.leader)
+
+    with (
+        patch.object(Followers, "_candidate", as_if_live),
+        patch.object(_Altering, "_trouble", trouble_but_fencing),
+        patch.object(_Altering, "_leader_and_isr", as_proposed),
+    ):
+        yield
+
+
+def _cleaning_with(**fields: Any) -> AbstractContextManager[None]:
+    rightly = cleaner.Cleaner._task_of
+    return patch.object(cleaner.Cleaner, "_task_of", lambda self, due: replace(rightly(self, due), **fields))
+
+
+def drop_tombstones_early() -> AbstractContextManager[None]:
+    """The second pass that meets a tombstone drops it, however soon it comes."""
+    return _cleaning_with(delete_retention_ms=0)
+
+
+def compact_sequences_away() -> AbstractContextManager[None]:
+    """A producer's last batch is joined with others, like any batch."""
+    return _cleaning_with(live_producers=[])
+
+
+def swap_without_fsync() -> AbstractContextManager[None]:
+    """The cleaned segment is left to the page cache."""
+    rightly = SimFile.sync
+
+    def sync(self: SimFile) -> None:
+        if not self._path.name.endswith(".log.cleaned"):
+            rightly(self)
+
+    return patch.object(SimFile, "sync", sync)
+
+
+def compact_above_the_high_watermark() -> AbstractContextManager[None]:
+    """Every sealed segment is cleaned, committed or not."""
+    return patch.object(cleaner, "count_cleanable", lambda sealed, *_, **__: len(sealed))
+
+
+def follow_past_dropped_tombstones() -> AbstractContextManager[None]:
+    """A follower goes on from its log end however long it was away, and keeps keys that were deleted."""
+    return patch.object(Leadership, "lacks_tombstones", lambda *_, **__: False)
+
+
+MUTANTS = (
+    Mutant(
+        "acknowledge-before-flush",
+        "records are acknowledged before followers have flushed them",
+        acknowledge_before_flush,
+        in_the_simulated_cluster,
+    ),
+    Mutant(
+        "elect-outside-isr",
+        "a replica that is neither in sync nor eligible is elected",
+        elect_outside_the_isr,
+        in_the_simulated_cluster,
+        first_seed=15,
+    ),
+    Mutant(
+        "truncate-to-watermark",
+        "followers truncate to their high watermark",
+        truncate_to_the_high_watermark,
+        in_the_simulated_cluster,
+    ),
+    Mutant(
+        "forget-producers",
+        "the dedup table is forgotten at a leader change",
+        forget_producers,
+        in_the_simulated_cluster,
+    ),
+    Mutant(
+        "count-fenced-follower",
+        "a fenced follower is let into the in-sync set",
+        count_fenced_followers,
+        in_the_simulated_cluster,
+    ),
+    Mutant(
+        "tombstone-dropped-early",
+        "a tombstone is dropped before delete_retention_ms has passed",
+        drop_tombstones_early,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "swap-without-fsync",
+        "a compacted segment replaces the old ones before it is on disk",
+        swap_without_fsync,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "compact-above-watermark",
+        "a key's last value is taken from above the high watermark",
+        compact_above_the_high_watermark,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "follow-past-tombstone",
+        "a follower goes on although it has missed a dropped tombstone",
+        follow_past_dropped_tombstones,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "compact-sequences-away",
+        "compaction forgets the last batches of live producers",
+        compact_sequences_away,
+        in_a_cluster_with_compaction,
+    ),
+)

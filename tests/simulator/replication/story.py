@@ -1,0 +1,59 @@
+"""One seed from beginning to end: a cluster, faults for a minute, then peace, and all must come right."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+from streamkeep_broker.replication.pushing import followed, push_session
+from streamkeep_common.limits import KIB
+from tests.simulator.replication.counting import counting
+from tests.simulator.replication.faults import FAULTS, FAULTS_WITH_COMPACTION
+from tests.simulator.replication.recovery import recover
+from tests.simulator.replication.watching import Watch
+from tests.simulator.replication.world import Plan, ReplicationWorld
+from tests.simulator.seed_run import Result, run_story, trouble
+from tests.simulator.simulation import Simulation
+
+SMALLER = (
+    (followed, "FAR_BEHIND_BYTES", 8 * KIB),
+    (followed, "CAUGHT_UP_BYTES", 2 * KIB),
+    (push_session, "CHUNK_BYTES", 4 * KIB),
+)
+
+
+async def story(simulation: Simulation, watch: Watch, *, compaction: bool) -> Result:
+    plan = Plan.draw(simulation)
+    world = ReplicationWorld(
+        simulation, watch, plan.with_compaction(simulation.rng("compaction")) if compaction else plan
+    )
+    with counting(world):
+        await world.begin()
+        await trouble(world, FAULTS_WITH_COMPACTION if compaction else FAULTS, simulation.rng("faults"))
+        simulation.note("healed")
+        world.heal()
+        await recover(world)
+    return Result.of(simulation)
+
+
+@contextmanager
+def shortened(watch: Watch) -> Iterator[None]:
+    """What is far, late or large in a real cluster is so sooner here; and all is watched."""
+    with ExitStack() as stack:
+        stack.enter_context(watch.watching())
+        for module, name, value in SMALLER:
+            stack.enter_context(patch.object(module, name, value))
+        yield
+
+
+def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True) -> Result:
+    """Raises SeedFailedError. The worlds of odd seeds have a compacted topic, unless `compaction` is off."""
+    watch = Watch()
+    return run_story(
+        seed,
+        lambda simulation: story(simulation, watch, compaction=compaction and seed % 2 == 1),
+        shortened=shortened(watch),
+        keep_trace=keep_trace,
+        has_rows=True,
+    )

@@ -1,0 +1,69 @@
+"""Follows docs/guides/gateway.md, changing only its ports."""
+
+import json
+import re
+from contextlib import contextmanager
+from itertools import pairwise
+
+from tests.support.documents import Typist, blocks
+from tests.trials.gateway.programs import Program, wait_for
+from tests.trials.gateway.tools import NODE_MODULES, PATH
+
+BLOCKS = blocks("docs/guides/gateway.md")
+ENDLESS = "# until Ctrl-C"
+
+
+def printed(title, changes=None):
+    """Return the guide's block with that title. Each text that is to be changed must occur in it."""
+    (text,) = [each.text for each in BLOCKS if each.title == title]
+    for old, new in (changes or {}).items():
+        assert old in text, f"{title} has no {old}"
+        text = text.replace(old, new)
+    return text
+
+
+@contextmanager
+def followed(home, origin="localhost:3000"):
+    """Save the guide's files, run its commands and compare their output. Its cluster runs in the block."""
+    reader = _Reader(home, origin)
+    try:
+        for block, following in pairwise(BLOCKS):
+            if "." in block.title:
+                (home / block.title).write_text(reader.moved(block.text))
+            elif block.kind == "sh" and not block.title:
+                reader.type(block.text, following.text if following.kind == "text" else "...")
+        yield
+    finally:
+        reader.shell(".venv/bin/streamctl dev stop")
+
+
+class _Reader(Typist):
+    def __init__(self, home, origin):
+        super().__init__(home)
+        (home / "node_modules").symlink_to(NODE_MODULES)
+        self._addresses = {"localhost:3000": origin}
+
+    def environment(self):
+        return super().environment() | {"PATH": PATH}
+
+    def moved(self, text):
+        return re.sub(r"localhost:\d+", lambda found: self._addresses[found[0]], text)
+
+    def type(self, commands, expected):
+        """In `expected`, three dots stand for any text, and white space does not count."""
+        lines = commands.replace("\\\n", "").splitlines()
+        output = "".join(self._output(self.moved(line), expected.count("\n")) for line in lines)
+        pattern = ".*".join(map(re.escape, "".join(expected.split()).split("...")))
+        assert re.fullmatch(pattern, "".join(output.split())), f"{commands}printed:\n{output}"
+
+    def _output(self, line, count):
+        if line.endswith(ENDLESS):
+            with Program(self._home, "endless", *line.removesuffix(ENDLESS).split()) as program:
+                wait_for(lambda: len(program.lines) >= count, line, program)
+            return "\n".join(program.lines)
+        output = self.shell(line)
+        if line.endswith("--detach"):
+            status = json.loads(self.shell(".venv/bin/streamctl dev status -o json"))[0]
+            for port, field in ((8082, "gateway_url"), (8083, "gateway_grpc")):
+                self._addresses[f"localhost:{port}"] = f"localhost:{status[field].rpartition(':')[2]}"
+        return output
