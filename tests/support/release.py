@@ -5,7 +5,7 @@ import subprocess
 
 from tests.support.source import ROOT
 
-LAST_RELEASE, LAST_VERSION = "ad8a028b", "0.3.0"
+LAST_RELEASE, LAST_VERSION = "82b07804", "0.4.0"
 RELEASE = os.environ.get("RELEASE") or LAST_RELEASE
 
 
