@@ -8,6 +8,7 @@ longer pause.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
@@ -26,6 +27,11 @@ SILENCE_S = 1.0
 
 STILL_SILENT_S = 0.5
 """The metadata refresh interval while a broker stays silent, since a new leader is expected soon."""
+
+FORGOTTEN_S = 3.0
+"""A direct connection that has worked is replaced after this much silence. A firewall may have forgotten it,
+and then a new one works at once.
+"""
 
 UNCONFIRMED_REFRESH_S = 1.0
 """How often to refresh the metadata while a broker reports that it cannot confirm that it still leads a
@@ -130,6 +136,35 @@ async def _catch(direction: Callable[[], Awaitable[None]]) -> StreamkeepError:
             return UnavailableError(error.detail)
         return from_rpc(error)
     return UnavailableError("the broker ended the stream")
+
+
+class Silence:
+    """Measures how long `broker` has sent no byte on one stream, and fails the stream after `dead_s`.
+
+    By default, the limit is FORGOTTEN_S, and applies only once the transport has counted a byte. That spares
+    a stream that is still connecting, and one over gRPC, where a slow message looks like silence and a new
+    stream would use the same connection.
+    """
+
+    def __init__(self, broker: object, dead_s: float | None = None) -> None:
+        self.calls = 0
+        """How often `extend` has been called since the last sign of life."""
+        self._broker = broker
+        self._dead_s = dead_s
+        self._received_bytes = 0
+
+    def end(self) -> None:
+        """Call this for every message."""
+        self.calls = 0
+
+    def extend(self, received_bytes: int) -> None:
+        """Call this from `on_silence`, with the stream's count. Raises UnavailableError at the limit."""
+        if received_bytes != self._received_bytes:  # A large message may be arriving slowly.
+            self.calls = 0
+        dead_s = self._dead_s or (FORGOTTEN_S if received_bytes else math.inf)
+        if SILENCE_S + self.calls * STILL_SILENT_S >= dead_s:
+            raise UnavailableError(f"broker {self._broker} sent nothing for {dead_s:g} s")
+        self.calls, self._received_bytes = self.calls + 1, received_bytes
 
 
 class LeadershipChecks:

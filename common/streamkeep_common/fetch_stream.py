@@ -6,14 +6,13 @@ Only the stream can be silent, never a partition: a broker sends heartbeats whil
 from __future__ import annotations
 
 import itertools
-import math
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Generic, TypeVar
 
-from streamkeep_common.broker_streams import SILENCE_S, STILL_SILENT_S, LeadershipChecks
-from streamkeep_common.errors import UnavailableError, from_proto
+from streamkeep_common.broker_streams import STILL_SILENT_S, LeadershipChecks, Silence
+from streamkeep_common.errors import from_proto
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import ClientStream
@@ -29,26 +28,28 @@ _REQUEST_BYTES = MIB
 
 
 class SubscriptionStream(Generic[Q, R, S]):
-    """The subscriptions and queued requests of one stream to `broker`. With `on_message`, which must reset
-    `silences`, it is a `StreamHandler`.
+    """The subscriptions and queued requests of one stream to `broker`. With `on_message`, which must end
+    `silence`, it is a `StreamHandler`.
 
-    `on_doubt` is called while the broker may have lost its partitions. The stream fails once no byte has
-    arrived for `dead_s`.
+    `on_doubt` is called while the broker may have lost its partitions. `dead_s` is the limit of `Silence`.
     """
 
     def __init__(
-        self, broker: object, request_type: type[Q], on_doubt: Callable[[], None], *, dead_s: float = math.inf
+        self,
+        broker: object,
+        request_type: type[Q],
+        on_doubt: Callable[[], None],
+        *,
+        dead_s: float | None = None,
     ) -> None:
         self.subscriptions: dict[int, S] = {}
         self.numbers: Iterator[int] = itertools.count(1)
-        self.silences = 0
+        self.silence = Silence(broker, dead_s)
         self.has_requests = AutoResetEvent()
-        self._broker = broker
         self._request_type: type[Q] = request_type
         self._on_doubt = on_doubt
-        self._dead_s = dead_s
         self._outbox: deque[Q] = deque()
-        self._last_request_bytes = self._received_bytes = 0
+        self._last_request_bytes = 0
         self._stream: ClientStream[Q, R] | None = None
 
     def add(self, subscriber: S) -> int:
@@ -86,12 +87,7 @@ class SubscriptionStream(Generic[Q, R, S]):
             await self.has_requests.wait()
 
     def on_silence(self) -> None:
-        received_bytes = self._stream.received_bytes if self._stream is not None else 0
-        if self.silences and received_bytes != self._received_bytes:  # A large message is arriving slowly.
-            self.silences = 0
-        if SILENCE_S + self.silences * STILL_SILENT_S >= self._dead_s:
-            raise UnavailableError(f"broker {self._broker} sent nothing for {self._dead_s:g} s")
-        self.silences, self._received_bytes = self.silences + 1, received_bytes
+        self.silence.extend(self._stream.received_bytes if self._stream is not None else 0)
         if self.subscriptions:
             self._on_doubt()
 
@@ -100,7 +96,7 @@ class FetchStream(SubscriptionStream[FetchRequest, FetchResponse, S], ABC):
     """A Fetch stream, which hands each partition's part of a response to `on_fetched`."""
 
     def __init__(
-        self, broker: object, clock: Clock, on_doubt: Callable[[], None], *, dead_s: float = math.inf
+        self, broker: object, clock: Clock, on_doubt: Callable[[], None], *, dead_s: float | None = None
     ) -> None:
         super().__init__(broker, FetchRequest, on_doubt, dead_s=dead_s)
         self._clock = clock
@@ -121,7 +117,8 @@ class FetchStream(SubscriptionStream[FetchRequest, FetchResponse, S], ABC):
 
     def on_message(self, message: FetchResponse) -> Awaitable[None] | None:
         pause_s = message.next_heartbeat_ms / 1_000
-        self.silences, self._quiet_until_s = 0, pause_s and self._clock.monotonic() + pause_s + STILL_SILENT_S
+        self.silence.end()
+        self._quiet_until_s = pause_s and self._clock.monotonic() + pause_s + STILL_SILENT_S
         for fetched in message.partitions:
             # A subscription may have been stopped while this response was in flight.
             if (subscriber := self.subscriptions.get(fetched.subscription)) is not None:

@@ -181,6 +181,11 @@ class _Stream(FetchStream[PartitionReader]):
             request.allows_slow_heartbeats = True
         self._to_start.clear()
 
+    def on_silence(self) -> None:
+        super().on_silence()
+        if self.silence.calls == 1:
+            self.request()  # gRPC notices a dead connection much sooner if it has something to send.
+
     def on_answered(self, response: FetchResponse, /) -> None:
         self._reconnecting.proven()
         if response.throttled_ms:

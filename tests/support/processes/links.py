@@ -33,6 +33,8 @@ class Links:
         self._records_targets: dict[str, str] = {}
         self._cut: set[tuple[str, str]] = set()
         self._moved = asyncio.Event()
+        self._record_writers: set[asyncio.StreamWriter] = set()
+        self._forgotten: set[asyncio.StreamWriter] = set()
         self._tasks: dict[asyncio.Task[None], None] = {}
 
     async def open(self, names: Sequence[str]) -> None:
@@ -71,6 +73,10 @@ class Links:
     def cut_one_way(self, sender: str, receiver: str) -> None:
         self._cut.add((sender, receiver))
 
+    def forget_record_connections(self) -> None:
+        """Those that exist stay open and never carry anything again. New ones work."""
+        self._forgotten |= self._record_writers
+
     def heal(self) -> None:
         """All links carry again, what waited first."""
         self._cut.clear()
@@ -101,6 +107,8 @@ class Links:
             writer.close()
             del self._tasks[task]
             return
+        if beginning != GRPC_BEGINS:
+            self._record_writers |= {writer, upstream_writer}
         pumps = [
             asyncio.ensure_future(self._pump(dialer, name, reader, upstream_writer)),
             asyncio.ensure_future(self._pump(name, dialer, upstream_reader, writer)),
@@ -114,6 +122,7 @@ class Links:
                 pump.cancel()
             writer.close()
             upstream_writer.close()
+            self._record_writers -= {writer, upstream_writer}
             del self._tasks[task]
 
     async def _pump(
@@ -122,9 +131,12 @@ class Links:
         with suppress(OSError):
             while data := await reader.read(CHUNK_BYTES):
                 await self._passable(sender, receiver)
-                writer.write(data)
-                await writer.drain()
+                if writer not in self._forgotten:
+                    writer.write(data)
+                    await writer.drain()
             await self._passable(sender, receiver)
+        if writer in self._forgotten:
+            await asyncio.Event().wait()
 
     async def _passable(self, sender: str, receiver: str) -> None:
         while (sender, receiver) in self._cut:

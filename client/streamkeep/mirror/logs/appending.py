@@ -27,7 +27,7 @@ class _Stream(SubscriptionStream[MirrorAppendRequest, MirrorAppendResponse, "App
         self._client = pool.client
 
     def on_message(self, message: MirrorAppendResponse) -> None:
-        self.silences = 0
+        self.silence.end()
         for result in message.results:
             if (appender := self.subscriptions.get(result.subscription)) is None:
                 continue
