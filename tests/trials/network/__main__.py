@@ -1,0 +1,109 @@
+"""Three machines on a real network, of which one at a time has a broken link or a sick disk.
+
+The SDK, librdkafka and Java write, read, commit and run transactions throughout. Each fault hits a machine
+whose coordinator is a standby, and then that of the active one. The table gives each client's longest pause
+in seconds, the rate of writes at the end of the fault, the longest pause after the repair, the seconds until
+the broker was back, and the verdict. Exit code 1 if a record is lost, or service does not resume.
+"""
+
+import argparse
+import asyncio
+import logging
+import shutil
+import signal
+import sys
+import tempfile
+import traceback
+from contextlib import closing
+from pathlib import Path
+
+from tests.support.kafka.java import KAFKA
+from tests.trials.network import report
+from tests.trials.network.faults import FAULTS, others
+from tests.trials.network.kafka_servers import Kafka
+from tests.trials.network.load import Load
+from tests.trials.network.machines import Machines, isolate
+from tests.trials.network.rounds import Rounds
+from tests.trials.network.servers import Streamkeep
+
+ROLES = ("standby", "active")
+
+
+def parse_arguments():
+    def some_of(names):
+        def parse(text):
+            if unknown := set(text.split(",")) - set(names):
+                raise argparse.ArgumentTypeError(f"{', '.join(unknown)}: choose from {', '.join(names)}")
+            return text.split(",")
+
+        return parse
+
+    faults = "\n".join(f"  {name:<19}{fault.description}" for name, fault in FAULTS.items())
+    parser = argparse.ArgumentParser(
+        description=__doc__, epilog=f"faults:\n{faults}", formatter_class=argparse.RawTextHelpFormatter
+    )
+    parser.add_argument("--only", type=some_of([*FAULTS]), default=[*FAULTS], help="faults, with commas")
+    parser.add_argument("--roles", type=some_of(ROLES), help="standby, active or both; Kafka gets the first")
+    parser.add_argument("--clients", type=some_of(Streamkeep.CLIENTS), help="sdk, librdkafka, java")
+    parser.add_argument("--peer", choices=["kafka"], help="run the faults against Kafka instead")
+    parser.add_argument("--keep", action="store_true", help="keep the logs even if the trial passes")
+    return parser.parse_args()
+
+
+async def inflict_faults(arguments, cluster, load, rounds):
+    findings = []
+    names = [name for name in arguments.only if FAULTS[name].suits_kafka or not arguments.peer]
+    print(report.heading(load.clients))
+    for turn, name in enumerate(names):
+        for role in arguments.roles or (ROLES[:1] if arguments.peer else ROLES):
+            active = await cluster.active()
+            outcome = await rounds.run(name, role, active if role == "active" else others(active)[turn % 2])
+            print(report.row(outcome, load.clients))
+            findings += () if arguments.peer else report.findings(outcome)
+    return findings
+
+
+async def run(arguments, machines):
+    cluster = (Kafka if arguments.peer else Streamkeep)(machines)
+    load = Load(machines, [each for each in cluster.CLIENTS if each in (arguments.clients or [each])])
+    rounds = Rounds(machines, cluster, load)
+    try:
+        await cluster.start()
+        await load.create_topics()
+        await load.start()
+        await rounds.recover()
+        findings = await inflict_faults(arguments, cluster, load, rounds)
+        records, losses = await load.verify()
+    finally:
+        await cluster.close()
+    print(f"{records:,} acknowledged records: {len(losses) or 'no'} losses, repeats or reorderings")
+    return [*findings, *losses]
+
+
+def main():
+    arguments = parse_arguments()
+    KAFKA.fetch()
+    isolate()
+    sys.stdout.reconfigure(line_buffering=True)
+    logging.disable(logging.WARNING)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    folder = Path(tempfile.mkdtemp(prefix="streamkeep-network-"))
+    try:
+        with closing(Machines(folder)) as machines:
+            findings = asyncio.run(run(arguments, machines))
+    except KeyboardInterrupt:
+        shutil.rmtree(folder)
+        return 130
+    except Exception:
+        findings = [traceback.format_exc()]
+    for each in findings:
+        print(f"FAILED: {each}")
+    if findings or arguments.keep:
+        print(f"The logs are in {folder}")
+    else:
+        shutil.rmtree(folder)
+    return int(bool(findings))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

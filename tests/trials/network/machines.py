@@ -1,0 +1,147 @@
+"""Three machines as network namespaces, each with a firewall and a disk that can be made slow.
+
+The trial's own process is the clients' machine. It must be in private namespaces first (`isolate`), so that
+no address, rule or mount touches the real machine, and the kernel ends every process when the trial ends.
+"""
+
+import os
+import shutil
+import struct
+import subprocess
+import sys
+from ipaddress import ip_address
+from pathlib import Path
+
+from cryptography import x509
+
+from streamkeep_local.certificates import Authority
+
+NUMBERS = (1, 2, 3)
+CLIENTS = 100
+COORDINATOR_PORT, BROKER_PORT, RECORD_PORT, KAFKA_PORT = 7101, 7201, 7202, 9092
+PACKAGES = {"unshare": "util-linux", "ip": "iproute2", "nft": "nftables", "cc": "gcc"}
+
+_INSIDE = "STREAMKEEP_TRIAL_HAS_OWN_NETWORK"
+_UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+_FIREWALL = """flush ruleset
+table ip trial {{
+    chain arriving {{
+        type filter hook input priority 0
+        iifname "lo" accept
+        ct state new ct mark set {generation}
+        {rules}
+    }}
+    chain leaving {{
+        type filter hook output priority 0
+        ct state new ct mark set {generation}
+    }}
+}}
+"""
+
+
+def host(number):
+    return f"192.0.2.{number}"
+
+
+def addresses(port):
+    return ",".join(f"{host(number)}:{port}" for number in NUMBERS)
+
+
+def is_isolated():
+    return os.getpid() == 1 and _INSIDE in os.environ
+
+
+def isolate():
+    """Start this program again in namespaces of its own, unless it is in them."""
+    if is_isolated():
+        return
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    if sys.platform != "linux" or os.geteuid():
+        raise SystemExit("this trial creates network namespaces, so it needs Linux and root")
+    if missing := [package for program, package in PACKAGES.items() if not shutil.which(program)]:
+        raise SystemExit(f"this trial needs these packages: {', '.join(missing)}")
+    os.execvpe("unshare", [*_UNSHARE, *sys.orig_argv], os.environ | {_INSIDE: "1"})
+
+
+def _run(*command, text=None):
+    subprocess.run(list(map(str, command)), input=text, text=True, check=True)
+
+
+class Machines:
+    """Builds the network, and issues the certificates `server` and `admin` into `folder`.
+
+    The firewalls number their connections by `generation`, so that a rule can drop all that exist.
+    """
+
+    def __init__(self, folder):
+        assert is_isolated(), "the machines must not be built in the real machine's network"
+        self.folder, self.generation = folder, 0
+        self._processes = []
+        self._library = folder / "slow_flushes.so"
+        _run("cc", "-shared", "-fPIC", "-o", self._library, Path(__file__).with_name("slow_flushes.c"))
+        self._connect()
+        self._issue_certificates()
+        for number in NUMBERS:
+            self._delay_file(number).touch()
+        self.repair()
+
+    def start(self, number, name, command, **options):
+        """Start a process on a machine. Its stderr, and by default its stdout, go to NAME.log."""
+        if number != CLIENTS:
+            slowed = (f"LD_PRELOAD={self._library}", f"FLUSH_DELAY_FILE={self._delay_file(number)}")
+            command = [*self._on(number), "env", *slowed, *command]
+        with self.log(name).open("ab") as log:
+            options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **options}
+            self._processes.append(subprocess.Popen(command, start_new_session=True, **options))
+        return self._processes[-1]
+
+    def log(self, name):
+        return self.folder / f"{name}.log"
+
+    def filter(self, number, *rules):
+        """Replace the nftables rules for the packets that arrive at a machine."""
+        script = _FIREWALL.format(generation=self.generation, rules="\n".join(rules))
+        _run(*self._on(number), "nft", "-f", "-", text=script)
+
+    def slow_down(self, number, seconds):
+        """Add this much time to every flush on a machine."""
+        with self._delay_file(number).open("r+b") as file:
+            file.write(struct.pack("i", round(seconds * 1_000)))
+
+    def repair(self):
+        for number in (*NUMBERS, CLIENTS):
+            self.filter(number)
+        for number in NUMBERS:
+            self.slow_down(number, 0)
+
+    def close(self):
+        for process in self._processes:
+            process.kill()
+        for process in self._processes:
+            process.wait()
+
+    def _on(self, number):
+        return [] if number == CLIENTS else ["ip", "netns", "exec", f"m{number}"]
+
+    def _delay_file(self, number):
+        return self.folder / f"flush-delay-{number}"
+
+    def _connect(self):
+        _run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/netns")
+        here = ["link set lo up", "link add switch address 02:00:00:00:00:64 up type bridge"]
+        _run("ip", "-batch", "-", text="\n".join([*here, f"address add {host(CLIENTS)}/24 dev switch"]))
+        for number in NUMBERS:
+            here = [
+                f"netns add m{number}",
+                f"link add port{number} master switch up type veth peer name eth0 netns m{number}",
+            ]
+            there = ["link set lo up", "link set eth0 up", f"address add {host(number)}/24 dev eth0"]
+            _run("ip", "-batch", "-", text="\n".join(here))
+            _run("ip", "-n", f"m{number}", "-batch", "-", text="\n".join(there))
+
+    def _issue_certificates(self):
+        authority = Authority(self.folder)
+        names = [x509.IPAddress(ip_address(host(number))) for number in NUMBERS]
+        for certificate, key in (authority.issue("server", names=names), authority.issue("admin")):
+            # Java wants the key and the certificate in one file.
+            key.with_suffix(".pem").write_text(key.read_text() + certificate.read_text())

@@ -1,0 +1,41 @@
+"""Prints the trial's table, and says which promises a round has broken."""
+
+from tests.trials.network.rounds import MAX_FAULT_S
+
+TARGET_S = 10.0
+
+
+def heading(clients):
+    pauses = "".join(f"{client:>11}" for client in clients)
+    return f"{'fault':<18}{'machine':<11}{pauses}{'pace':>6}{'repair':>8}{'return':>8}  verdict"
+
+
+def row(outcome, clients):
+    pauses = "".join(f"{_longest(outcome, client):>11}" for client in clients)
+    verdicts = ", ".join(
+        f"{number} {verdict} after {at_s:.1f} s" for (number, verdict), at_s in outcome.verdicts.items()
+    )
+    back = "cleared" if outcome.return_s is None else f"{outcome.return_s:.0f}" if verdicts else ""
+    lines = [
+        f"{outcome.fault:<18}{f'{outcome.victim} {outcome.role}':<11}{pauses}{outcome.pace:>6.0%}"
+        f"{outcome.pause_after_s:>8.1f}{back:>8}  {verdicts or 'none'}",
+        *(f"    health: {line}" for line in outcome.health),
+    ]
+    if late := sorted(
+        {f"{lane.client} {lane.activity}" for lane, s in outcome.pauses.items() if s > TARGET_S}
+    ):
+        lines.append(f"    over the target of {TARGET_S:.0f} s: {', '.join(late)}")
+    return "\n".join(lines)
+
+
+def findings(outcome):
+    where = f"{outcome.fault} on machine {outcome.victim}"
+    if not outcome.has_resumed:
+        yield f"{where}: service did not resume within {MAX_FAULT_S:.0f} s"
+    if outcome.return_s is None and not outcome.health:
+        yield f"{where}: a broker is set aside, but health does not say so"
+
+
+def _longest(outcome, client):
+    longest_s = max(seconds for lane, seconds in outcome.pauses.items() if lane.client == client)
+    return f"{longest_s:.1f}"
