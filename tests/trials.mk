@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations share-groups
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations share-groups network
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -23,6 +23,11 @@ failover: setup ## How long writes pause when a server dies, hangs or leaves (RO
 	$(BIN)/python -m tests.trials.quorum.failover $(ROUNDS)
 	PEER=$(PEER) $(BIN)/python -m tests.trials.replication.failover $(ROUNDS)
 	$(BIN)/python -m tests.bench.metadata_rate
+
+# `python -m tests.trials.network --help` lists the faults. ROLES is standby or active, and CLIENTS any of sdk, librdkafka and java.
+network: setup ## Broken links and sick disks on three machines; needs root, nftables and Java (ONLY, ROLES, CLIENTS, PEER=kafka)
+	@$(BIN)/python -m tests.trials.network $(if $(ONLY),--only $(ONLY)) $(if $(ROLES),--roles $(ROLES)) \
+		$(if $(CLIENTS),--clients $(CLIENTS)) $(if $(PEER),--peer $(PEER))
 
 # A seed of these tests cuts the power before every disk operation in turn, so they take SWEEPS instead of SEEDS.
 SWEEPING := $(addprefix tests/simulated/storage/test_,journal.py log_change_crashes.py)
