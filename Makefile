@@ -6,7 +6,7 @@ STAMP  := $(VENV)/.synced
 # uv searches HOME for its own Pythons and fails if HOME is unreadable, so it is given an empty directory.
 UV     := UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none
 SYNC   := $(UV) UV_PROJECT_ENVIRONMENT=$(VENV) $(BIN)/uv sync --quiet --no-cache --frozen --extra all
-CODE   := common client coordinator broker cli tests scripts examples deploy
+CODE   := common client services coordinator broker cli tests scripts examples deploy
 # Slow tests are adjacent, so without worksteal they would all go to one worker.
 PYTEST := $(BIN)/pytest -n auto --dist worksteal -q
 list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); printf "  %-19s %s\n", $$1, $$2 }' $(1)
@@ -27,7 +27,7 @@ $(BIN)/uv:
 $(STAMP): pyproject.toml uv.lock | $(BIN)/uv
 	@echo "installing the dependencies into $(VENV)/ (once; this can take a minute)" >&2
 	@$(SYNC) --compile-bytecode
-	@$(BIN)/python -m compileall -q protos common client coordinator broker cli
+	@$(BIN)/python -m compileall -q protos common client services coordinator broker cli
 	@touch $@
 
 help: ## Show this list

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-ROOTS = ("common", "client", "coordinator", "broker", "cli")
+ROOTS = ("common", "client", "services", "coordinator", "broker", "cli")
 USES_THE_SYSTEM = re.compile(
     r"^\s*(import|from) (ctypes|errno|fcntl|grp|mmap|os|pwd|resource|select|signal|socket|termios|time)\b"
     r"|asyncio\.\w*unix",
@@ -34,7 +34,7 @@ NOT_ON_WINDOWS = (
     "client/streamkeep/connect/connectors/tap/process.py",
     "client/streamkeep/connect/workers/child.py",
     "client/streamkeep/queues/processes/",
-    "client/streamkeep/registry/checker_child.py",
+    "services/streamkeep_services/registry/checker_child.py",
     "cli/streamctl/console/records/search.py",
 )
 

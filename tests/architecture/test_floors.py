@@ -6,8 +6,8 @@ import re
 import tomllib
 from importlib.metadata import packages_distributions
 
-import streamkeep.registry
 import streamkeep_pytest.plugin
+import streamkeep_services.registry
 from tests.support.source import ROOT
 
 STUBS = ROOT / "protos" / "streamkeep_proto" / "v1"
@@ -55,5 +55,7 @@ def test_the_registry_looks_only_for_libraries_that_its_extra_installs(monkeypat
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     needs = {re.match(r"[\w-]+", need)[0] for need in extras["registry-server"]}
     providers = packages_distributions()
-    monkeypatch.setattr(streamkeep.registry, "find_spec", lambda name: needs.intersection(providers[name]))
-    assert streamkeep.registry.is_installed()
+    monkeypatch.setattr(
+        streamkeep_services.registry, "find_spec", lambda name: needs.intersection(providers[name])
+    )
+    assert streamkeep_services.registry.is_installed()

@@ -75,7 +75,7 @@ def test_only_the_real_network_knows_grpc() -> None:
     # grpc_tools.protoc is the Protobuf compiler, and has nothing to do with the network.
     found = [place for place in found if not place.endswith(" imports grpc_tools.protoc")]
     # The gateway serves an API of its own to other languages, and reaches the cluster through the SDK.
-    found = [place for place in found if not place.startswith("client/streamkeep/gateway/rpc/")]
+    found = [place for place in found if not place.startswith("services/streamkeep_services/gateway/rpc/")]
     assert [place for place in found if not place.startswith(GRPC_HOME)] == []
 
 

@@ -23,7 +23,7 @@ PLATFORM_MODULES = {
     "broker/streamkeep_broker/__main__.py",
     "broker/streamkeep_broker/kafka/server.py",
     # It sets its own limits, and only where the system has them.
-    "client/streamkeep/registry/checker_child.py",
+    "services/streamkeep_services/registry/checker_child.py",
 }
 
 

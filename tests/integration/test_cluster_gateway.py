@@ -49,6 +49,6 @@ def test_the_gateway_of_a_secured_cluster_does_not_act_as_its_super_user():
 def test_a_missing_option_or_extra_is_named(monkeypatch):
     with Cluster() as cluster, pytest.raises(ClusterError, match="gateway=True"):
         _ = cluster.gateway_url
-    monkeypatch.setattr("streamkeep.gateway.is_installed", lambda: False)
+    monkeypatch.setattr("streamkeep_services.gateway.is_installed", lambda: False)
     with pytest.raises(MissingExtraError, match="'gateway'"):
         Cluster(gateway=True)

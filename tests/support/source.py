@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-ROOTS = ("common", "client", "coordinator", "broker", "cli")
+ROOTS = ("common", "client", "services", "coordinator", "broker", "cli")
 
 
 @dataclass(frozen=True)

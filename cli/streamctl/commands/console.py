@@ -133,7 +133,7 @@ def _options(
     from streamctl.console.options import DEFAULT_PORT, ConsoleOptions
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
-    from streamkeep.web.addresses import parse_listen
+    from streamkeep_services.web.addresses import parse_listen
 
     if sql and not _has_sql():
         raise CommandError(f"--sql needs the extra 'tables': {install_command('tables')}")

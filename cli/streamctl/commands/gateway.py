@@ -15,7 +15,7 @@ from streamctl.ui.output import emit, note
 from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
-    from streamkeep.gateway.options import GatewayOptions
+    from streamkeep_services.gateway.options import GatewayOptions
 
 _ADDRESS: dict[str, Any] = {"metavar": "HOST:PORT", "show_default": True}
 
@@ -66,8 +66,8 @@ def gateway(invocation: Invocation, /, **flags: Any) -> None:
     if click.get_current_context().invoked_subcommand is not None:
         return
     from streamctl.ui.interrupts import run
-    from streamkeep.gateway import is_installed
     from streamkeep_common.platforms import raise_open_file_limit
+    from streamkeep_services.gateway import is_installed
 
     if not is_installed():
         raise CommandError(f"the gateway needs an extra: {install_command('gateway')}")
@@ -93,7 +93,7 @@ async def _serve(invocation: Invocation, options: GatewayOptions) -> None:
     from contextlib import suppress
 
     from streamctl.contexts.target import find_target
-    from streamkeep.gateway.server import serving
+    from streamkeep_services.gateway.server import serving
 
     log_as_service()
     async with serving(find_target(invocation).bootstrap, options) as addresses:
@@ -110,8 +110,8 @@ def _options(invocation: Invocation, *, listen: str, grpc_listen: str, **flags: 
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
     from streamkeep.client import parse_bootstrap
-    from streamkeep.gateway.options import DEFAULT_GRPC_PORT, DEFAULT_PORT, GatewayOptions
-    from streamkeep.web.addresses import parse_listen
+    from streamkeep_services.gateway.options import DEFAULT_GRPC_PORT, DEFAULT_PORT, GatewayOptions
+    from streamkeep_services.web.addresses import parse_listen
 
     target = find_target(invocation)
     if flags["schema_registry"] in (None, target.registry.get("schema_registry")):

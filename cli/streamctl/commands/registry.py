@@ -15,7 +15,7 @@ from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep.registry.options import RegistryOptions
+    from streamkeep_services.registry.options import RegistryOptions
 
 
 @click.group(cls=NounGroup)
@@ -47,7 +47,7 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
     streamctl registry run --listen 0.0.0.0:8081 --login --https-certificate-file a.pem --https-key-file a.key
     """
     from streamctl.connection import ask
-    from streamkeep.registry import is_installed
+    from streamkeep_services.registry import is_installed
 
     if not is_installed():
         raise CommandError(f"the registry needs an extra: {install_command('registry-server')}")
@@ -56,8 +56,8 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
     async def serve(cluster: Cluster) -> None:
         import asyncio
 
-        from streamkeep.registry.server import serving
         from streamkeep_common.platforms import raise_open_file_limit
+        from streamkeep_services.registry.server import serving
 
         log_as_service()
         raise_open_file_limit()
@@ -75,8 +75,8 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
 def _options(invocation: Invocation, *, listen: str, login: bool, **flags: Any) -> RegistryOptions:
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
-    from streamkeep.registry.options import DEFAULT_PORT, Login, RegistryOptions
-    from streamkeep.web.addresses import parse_listen
+    from streamkeep_services.registry.options import DEFAULT_PORT, Login, RegistryOptions
+    from streamkeep_services.web.addresses import parse_listen
 
     tls = security_of(invocation).tls
     with usage_errors():

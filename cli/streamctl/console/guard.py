@@ -12,8 +12,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from streamctl.console.sessions import Session, is_same_token
 from streamctl.console.visit import Console
-from streamkeep.web.audit import Call
-from streamkeep.web.refusals import RefusalError
+from streamkeep_services.web.audit import Call
+from streamkeep_services.web.refusals import RefusalError
 
 LOGIN_PATH = "/login"
 STATIC_PREFIX = "/static/"

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from streamkeep.security import ClientSecurity
-from streamkeep.web.addresses import is_loopback
-from streamkeep.web.options import FrontOptions
+from streamkeep_services.web.addresses import is_loopback
+from streamkeep_services.web.options import FrontOptions
 
 DEFAULT_PORT = 7100
 _DEFAULT_PORTS = {"http": 80, "https": 443}

@@ -25,11 +25,11 @@ from streamctl.console.sampler import Sampler
 from streamctl.console.sessions import MAX_SESSIONS, OneTimeLink, Sessions
 from streamctl.console.visit import Console, Link, Visit
 from streamctl.errors import CommandError, ExitCode
-from streamkeep.web.audit import Audit
-from streamkeep.web.front import Front
-from streamkeep.web.logins import UNAUTHENTICATED
-from streamkeep.web.serving import http_server, listen, running
-from streamkeep.web.visitors import Visitors
+from streamkeep_services.web.audit import Audit
+from streamkeep_services.web.front import Front
+from streamkeep_services.web.logins import UNAUTHENTICATED
+from streamkeep_services.web.serving import http_server, listen, running
+from streamkeep_services.web.visitors import Visitors
 
 
 @asynccontextmanager

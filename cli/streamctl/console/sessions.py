@@ -15,8 +15,8 @@ from streamctl.console.snapshot import Scope
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.problems import Problem
 from streamkeep.security import ClientSecurity
-from streamkeep.web.visitors import Identity, Visitor
 from streamkeep_common.seams import Clock
+from streamkeep_services.web.visitors import Identity, Visitor
 
 IDLE_TIMEOUT_S = 30 * 60
 MAX_AGE_S = 12 * 3_600

@@ -13,8 +13,8 @@ from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import registry_admin
 from streamctl.errors import CommandError
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
-from streamkeep.web.subjects import allows, is_super_user, subject_rules
 from streamkeep_common.authorization.terms import READ
+from streamkeep_services.web.subjects import allows, is_super_user, subject_rules
 
 May = Callable[[str, str], bool]
 """Returns whether the user may perform an operation on a subject, or with "" on the whole registry."""

@@ -24,8 +24,8 @@ from streamctl.escaping import escape_text
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
-from streamkeep.web.audit import Audit, Call
-from streamkeep.web.front import Front
+from streamkeep_services.web.audit import Audit, Call
+from streamkeep_services.web.front import Front
 
 _MAX_DIGITS = 18
 

@@ -26,7 +26,7 @@ from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE
 
 if TYPE_CHECKING:
-    from streamkeep.gateway.server import Addresses
+    from streamkeep_services.gateway.server import Addresses
 
 _GATEWAY_STOP_TIMEOUT_MS = 500
 """A test that leaves records unacknowledged must not wait long for its cluster to stop."""
@@ -143,8 +143,8 @@ class Controls:
             folder = self._folders.enter_context(TemporaryDirectory(prefix="streamkeep-testing-bucket-"))
             await TierAdmin(self._client).enable_tier(Path(folder).as_uri())
         if self._has_registry:
-            from streamkeep.registry.options import RegistryOptions
-            from streamkeep.registry.server import serving
+            from streamkeep_services.registry.options import RegistryOptions
+            from streamkeep_services.registry.server import serving
 
             registry = serving(self._client, RegistryOptions(port=0))
             self._registry_url = await self._exits.enter_async_context(registry)
@@ -152,8 +152,8 @@ class Controls:
             await self._start_gateway()
 
     async def _start_gateway(self) -> None:
-        from streamkeep.gateway.options import GatewayOptions
-        from streamkeep.gateway.server import serving
+        from streamkeep_services.gateway.options import GatewayOptions
+        from streamkeep_services.gateway.server import serving
 
         options = GatewayOptions(
             port=0,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from streamkeep import gateway
-from streamkeep.registry import is_installed
 from streamkeep_local.requirements import missing_server_extra
+from streamkeep_services import gateway
+from streamkeep_services.registry import is_installed
 
 
 class ClusterError(RuntimeError):

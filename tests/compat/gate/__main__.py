@@ -53,7 +53,7 @@ FROM_RELEASE = (
 )
 OWN_VARIABLES = ("MAKEFLAGS", "ONLY", "RELEASE", "CHECKOUT")
 """The release's tests would take these for their own."""
-PRODUCT = ("protos", "common", "client", "coordinator", "broker", "cli", "deploy", "scripts")
+PRODUCT = ("protos", "common", "client", "services", "coordinator", "broker", "cli", "deploy", "scripts")
 
 
 def current_waivers():

@@ -14,7 +14,7 @@ from streamctl.console.guard import MAX_FORM_BYTES, READ_ONLY_POSTS, SECURITY_HE
 from streamctl.console.pages import SECTIONS
 from streamctl.errors import CommandError
 from streamkeep import Password, Tls, blocking, testing
-from streamkeep.web.logins import MAX_ATTEMPTS_PER_USER
+from streamkeep_services.web.logins import MAX_ATTEMPTS_PER_USER
 from tests.support.cli.command_tree import parse
 from tests.support.cli.program import Streamctl
 from tests.support.console import Visitor, running_console, wait_until

@@ -9,10 +9,10 @@ import grpc
 import httpx2
 import pytest
 
-from streamkeep.gateway.options import GatewayOptions
-from streamkeep.gateway.server import serving
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep.gateway.v1.gateway_pb2_grpc import GatewayServiceStub
+from streamkeep_services.gateway.options import GatewayOptions
+from streamkeep_services.gateway.server import serving
 
 
 @dataclass

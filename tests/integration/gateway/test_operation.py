@@ -8,13 +8,13 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from streamkeep.gateway.errors import PortInUseError
-from streamkeep.gateway.options import GatewayOptions
-from streamkeep.gateway.rpc.service import SERVICE
-from streamkeep.gateway.server import serving
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep.gateway.v1.gateway_pb2_grpc import GatewayServiceStub
 from streamkeep.testing import Cluster
+from streamkeep_services.gateway.errors import PortInUseError
+from streamkeep_services.gateway.options import GatewayOptions
+from streamkeep_services.gateway.rpc.service import SERVICE
+from streamkeep_services.gateway.server import serving
 from tests.integration.gateway.clients import ack, connected, events, fails, gateway_of, receive
 from tests.support.ports import reserve_address
 from tests.support.waiting import eventually

@@ -10,7 +10,7 @@ from aiokafka import AIOKafkaProducer
 
 from streamkeep import Producer
 from streamkeep.gateway.v1 import gateway_pb2 as pb
-from streamkeep.relay import Cursor
+from streamkeep_services.gateway.relay import Cursor
 from tests.integration.gateway.clients import events, fails, gateway_of, receive
 from tests.support.waiting import eventually
 
@@ -96,7 +96,7 @@ async def test_readers_can_choose_partitions_and_a_key(cluster, gateway):
 @pytest.fixture
 def quick_refreshes(monkeypatch):
     for name in ("reading.HEARTBEAT_S", "core._REFRESH_S"):
-        monkeypatch.setattr(f"streamkeep.gateway.{name}", 0.1)
+        monkeypatch.setattr(f"streamkeep_services.gateway.{name}", 0.1)
 
 
 async def test_keys_soon_spread_over_new_partitions(quick_refreshes, gateway, admin, topic):

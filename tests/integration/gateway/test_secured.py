@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from streamkeep import Acl
-from streamkeep.gateway.errors import StartError
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep.testing import Cluster
+from streamkeep_services.gateway.errors import StartError
 from tests.integration.gateway.clients import connected, fails, gateway_of, receive
 from tests.support.waiting import eventually
 

@@ -18,8 +18,8 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 from streamctl.main import cli
 from streamkeep import blocking
-from streamkeep.registry.routes import ROUTES
 from streamkeep.testing import Cluster
+from streamkeep_services.registry.routes import ROUTES
 from tests.simulator.registry.process import avro
 
 pytestmark = pytest.mark.process

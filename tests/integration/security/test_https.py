@@ -10,9 +10,9 @@ import pytest
 from starlette.responses import JSONResponse
 
 from streamkeep.serializers.registry.admin import RegistryAdmin
-from streamkeep.web.options import FrontOptions
-from streamkeep.web.serving import http_server, listen, running
 from streamkeep_local.certificates import LOOPBACK, Authority
+from streamkeep_services.web.options import FrontOptions
+from streamkeep_services.web.serving import http_server, listen, running
 
 ROOT = Path(__file__).parents[3]
 
@@ -50,7 +50,7 @@ async def test_a_registrys_client_needs_no_root_in_its_ca_file(tmp_path):
 def test_one_function_builds_all_tls_contexts():
     sources = (
         it
-        for each in ("broker", "cli", "client", "common", "coordinator")
+        for each in ("broker", "cli", "client", "common", "coordinator", "services")
         for it in (ROOT / each).rglob("*.py")
     )
     builds = re.compile(r"SSLContext\(|create_default_context|ssl_certfile")

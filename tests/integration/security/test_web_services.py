@@ -11,10 +11,10 @@ import pytest
 from streamctl.console.pages import SECTIONS
 from streamctl.console.sessions import MAX_SESSIONS_PER_USER
 from streamkeep import Acl, Password, Token, blocking
-from streamkeep.gateway.http.routes import ROUTES as GATEWAY_ROUTES
 from streamkeep.gateway.v1.gateway_pb2 import DESCRIPTOR
-from streamkeep.registry.routes import ROUTES
 from streamkeep.testing import Cluster
+from streamkeep_services.gateway.http.routes import ROUTES as GATEWAY_ROUTES
+from streamkeep_services.registry.routes import ROUTES
 from tests.integration.security.provider import Provider, now_s
 from tests.support.console import Visitor, wait_until
 from tests.support.ports import reserve_address

@@ -11,13 +11,13 @@ from streamctl.commands.acl import command
 from streamctl.commands.acl.roles import role_acls
 from streamkeep import Acl, Admin
 from streamkeep.errors import AuthenticationFailedError, UnsupportedFeatureError
-from streamkeep.registry import access
 from streamkeep.security import Token
-from streamkeep.web.audit import Audit
-from streamkeep.web.front import Front
-from streamkeep.web.logins import MAX_ATTEMPTS_PER_USER
-from streamkeep.web.visitors import Identity
 from streamkeep_coordinator.metadata import cluster as first_records
+from streamkeep_services.registry import access
+from streamkeep_services.web.audit import Audit
+from streamkeep_services.web.front import Front
+from streamkeep_services.web.logins import MAX_ATTEMPTS_PER_USER
+from streamkeep_services.web.visitors import Identity
 from tests.simulated.registry.test_rest import play, with_registry
 from tests.simulator.registry.process import RegistryProcess, avro
 

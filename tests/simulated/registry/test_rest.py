@@ -7,11 +7,11 @@ import pytest
 
 from streamkeep import Acl, Admin, Producer
 from streamkeep.coordinators import Target
-from streamkeep.registry import application
-from streamkeep.registry.errors import StartError
 from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
 from streamkeep_common import methods
 from streamkeep_proto.v1.authorization_pb2 import ListAclsRequest
+from streamkeep_services.registry import application
+from streamkeep_services.registry.errors import StartError
 from tests.simulator.recovery.restores import small_internal_topics
 from tests.simulator.registry.process import RegistryProcess, avro
 from tests.simulator.simulation import run_simulation

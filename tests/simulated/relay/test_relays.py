@@ -9,7 +9,9 @@ import pytest
 
 from streamkeep import Producer
 from streamkeep.errors import DeliveryTimeoutError, StreamkeepError
-from streamkeep.relay import (
+from streamkeep_common.limits import MIB
+from streamkeep_common.tasks import cancel_and_wait
+from streamkeep_services.gateway.relay import (
     GroupRelay,
     MemoryBudget,
     NewRecords,
@@ -18,8 +20,6 @@ from streamkeep.relay import (
     TopicReader,
     store,
 )
-from streamkeep_common.limits import MIB
-from streamkeep_common.tasks import cancel_and_wait
 from tests.simulated.queues.world import on_cluster
 
 
@@ -42,7 +42,7 @@ def by_partition(seen):
 def test_stalled_readers_neither_exceed_the_budget_nor_hold_up_others_and_lose_nothing(
     is_backlog, monkeypatch
 ):
-    monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", 10)
+    monkeypatch.setattr("streamkeep_services.gateway.relay.budget.MAX_TAILS", 10)
 
     async def story(world):
         budget, peaks, resumed = MemoryBudget(2 * MIB), [], asyncio.Event()
@@ -96,7 +96,7 @@ async def consume(relay, rng, seen):
 
 @pytest.mark.parametrize("seed", range(2))
 def test_readers_miss_and_repeat_nothing_while_brokers_fail(seed, monkeypatch):
-    monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", seed)
+    monkeypatch.setattr("streamkeep_services.gateway.relay.budget.MAX_TAILS", seed)
     rng, budget = random.Random(seed), MemoryBudget(MIB // 8)
 
     async def story(world):

@@ -4,8 +4,8 @@ from itertools import count
 from unittest.mock import patch
 
 from streamkeep import Producer
-from streamkeep.registry import ids
-from streamkeep.registry.store import Store
+from streamkeep_services.registry import ids
+from streamkeep_services.registry.store import Store
 from tests.simulator.mutant import Mutant, look_with
 from tests.simulator.registry import story
 

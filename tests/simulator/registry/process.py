@@ -5,11 +5,11 @@ import json
 from typing import Any, NamedTuple
 
 from streamkeep.errors import StreamkeepError
-from streamkeep.registry.application import Application
-from streamkeep.registry.checker import InProcessChecker
-from streamkeep.registry.errors import StartError
-from streamkeep.registry.service import Registry
-from streamkeep.registry.store import Store
+from streamkeep_services.registry.application import Application
+from streamkeep_services.registry.checker import InProcessChecker
+from streamkeep_services.registry.errors import StartError
+from streamkeep_services.registry.service import Registry
+from streamkeep_services.registry.store import Store
 
 
 class Answer(NamedTuple):

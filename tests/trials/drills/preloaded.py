@@ -14,7 +14,7 @@ MODULES = (
     "streamkeep.streams",
     "streamkeep.streams.runtime.run",
     "streamkeep.connect.connectors.sql.sink",
-    "streamkeep.registry.server",
+    "streamkeep_services.registry.server",
     "streamkeep.serializers.registry",
     "streamkeep_broker.broker",
     "streamkeep_coordinator.coordinator",

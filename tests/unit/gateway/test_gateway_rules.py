@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from streamctl.commands.gateway import gateway
 from streamctl.main import cli
 from streamkeep import Tls
-from streamkeep.gateway.errors import CODES
-from streamkeep.gateway.http.routes import ROUTES
-from streamkeep.gateway.metrics import GatewayMetrics
-from streamkeep.gateway.options import GatewayOptions
-from streamkeep.relay import Cursor, MemoryBudget
+from streamkeep_services.gateway.errors import CODES
+from streamkeep_services.gateway.http.routes import ROUTES
+from streamkeep_services.gateway.metrics import GatewayMetrics
+from streamkeep_services.gateway.options import GatewayOptions
+from streamkeep_services.gateway.relay import Cursor, MemoryBudget
 from tests.support.source import ROOT
 
 

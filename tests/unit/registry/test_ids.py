@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from streamkeep.registry import ids
-from streamkeep.registry.errors import RequestError
-from streamkeep.registry.ids import Era
-from streamkeep.registry.state import State
 from streamkeep_proto.v1.schema_registry_pb2 import NextSchemaId, StoredSchema
+from streamkeep_services.registry import ids
+from streamkeep_services.registry.errors import RequestError
+from streamkeep_services.registry.ids import Era
+from streamkeep_services.registry.state import State
 
 RNG = random.Random(0)
 

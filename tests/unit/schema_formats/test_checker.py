@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
-from streamkeep.registry.checker import CheckerUnavailableError, InProcessChecker, ProcessChecker
 from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ChildProcess
+from streamkeep_services.registry.checker import CheckerUnavailableError, InProcessChecker, ProcessChecker
 
 INT, LONG = Schema("AVRO", '"int"'), Schema("AVRO", '"long"')
 # Matching this value with this pattern takes years.

@@ -8,13 +8,13 @@ import pytest
 
 from streamkeep import Password, Tls, Token
 from streamkeep.errors import AuthenticationFailedError
-from streamkeep.web import logins
-from streamkeep.web.audit import Audit, Call
-from streamkeep.web.front import RECHECK_INTERVAL_S, Front
-from streamkeep.web.options import FrontOptions
-from streamkeep.web.refusals import RefusalError
-from streamkeep.web.visitors import IDLE_S, Identity, Visitors
 from streamkeep_common.tasks import cancel_and_wait
+from streamkeep_services.web import logins
+from streamkeep_services.web.audit import Audit, Call
+from streamkeep_services.web.front import RECHECK_INTERVAL_S, Front
+from streamkeep_services.web.options import FrontOptions
+from streamkeep_services.web.refusals import RefusalError
+from streamkeep_services.web.visitors import IDLE_S, Identity, Visitors
 from tests.simulator.simulation import run_simulation
 
 CALL = Call("192.0.2.1", "GET /")

@@ -35,7 +35,7 @@ def chosen_gateway(port: int | None, origins: Sequence[str], *, is_on: bool) -> 
     """Return None unless an option asks for a gateway. Raises LocalClusterError if its extra is missing."""
     if not is_on and port is None and not origins:
         return None
-    from streamkeep.gateway import is_installed
+    from streamkeep_services.gateway import is_installed
 
     if not is_installed():
         raise LocalClusterError(f"the gateway needs optional dependencies: {install_command('gateway')}")
@@ -75,7 +75,7 @@ def gateway_fields(record: ProcessRecord) -> dict[str, str]:
 
 def _free_ports(store: ClusterStore, choice: GatewayChoice, hosts: Hosts) -> list[int]:
     """Return the ports for HTTP and gRPC."""
-    from streamkeep.gateway.options import DEFAULT_GRPC_PORT, DEFAULT_PORT
+    from streamkeep_services.gateway.options import DEFAULT_GRPC_PORT, DEFAULT_PORT
 
     known = store.read_ports()
     if choice.port is None:

@@ -39,7 +39,7 @@ async def start_registry(
     if port is None:
         cluster = "is secured" if is_secure else "is not on the default ports"
         return f"{_NONE}, because the cluster {cluster}; --registry-port starts one."
-    from streamkeep.registry import is_installed
+    from streamkeep_services.registry import is_installed
 
     if not is_installed():
         return f"{_NONE}, because the extra 'registry-server' is not installed."

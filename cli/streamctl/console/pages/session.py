@@ -15,9 +15,9 @@ from streamctl.console.sessions import Session
 from streamctl.console.visit import Visit
 from streamkeep import Admin
 from streamkeep.security import ClientSecurity, Credentials, Password, Token
-from streamkeep.web.front import Front
-from streamkeep.web.logins import MAX_USER_LENGTH
-from streamkeep.web.refusals import RefusalError
+from streamkeep_services.web.front import Front
+from streamkeep_services.web.logins import MAX_USER_LENGTH
+from streamkeep_services.web.refusals import RefusalError
 
 section = Section("Session", LOGIN_PATH)
 

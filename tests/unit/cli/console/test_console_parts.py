@@ -28,11 +28,11 @@ from streamctl.reports.health import ClusterState
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep.security import ClientSecurity
-from streamkeep.web import logins
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo, TopicSetting
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, MemberInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
+from streamkeep_services.web import logins
 
 PACKAGE = Path(streamctl.console.__file__).parent
 A, B = ("rate", "a"), ("rate", "b")

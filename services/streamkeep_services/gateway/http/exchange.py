@@ -1,0 +1,102 @@
+"""Reads one HTTP request within the limits, and writes its response."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+from urllib.parse import parse_qs
+
+import msgspec
+from starlette.requests import ClientDisconnect, Request
+from starlette.types import Receive, Scope, Send
+
+from streamkeep_services.gateway.errors import CallError
+from streamkeep_services.gateway.options import MAX_REQUEST_BYTES, TIMEOUT_S
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+JSON = "application/json"
+_HEADERS = {"cache-control": "no-store", "x-content-type-options": "nosniff"}
+_MAX_PARAMETERS = 1_000
+
+
+class Exchange:
+    """A request and its response."""
+
+    def __init__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        self.request = Request(scope, receive)
+        self.path: Mapping[str, str] = {}
+        """The parameters in the route's path."""
+        self.is_started = False
+        self._send = send
+
+    def query(self, kind: type[S]) -> S:
+        try:
+            text = self.request.scope["query_string"].decode()
+            given = parse_qs(text, keep_blank_values=True, errors="strict", max_num_fields=_MAX_PARAMETERS)
+            fields: dict[str, Any] = {}
+            for name, values in given.items():
+                is_list = getattr(kind(), name, None) == ()
+                if len(values) > 1 and not is_list:
+                    raise ValueError(f"`{name}` is given more than once")
+                fields[name] = values if is_list else values[0]
+            return msgspec.convert(fields, kind, strict=False)
+        except (ValueError, msgspec.ValidationError) as error:
+            raise ValueError(f"the query is invalid: {error}") from None
+
+    async def body(self, on_growth: Callable[[int], None]) -> bytes:
+        """Return the body. `on_growth` is told its size so far, and may refuse it."""
+        if self.request.headers.get("content-encoding", "identity").lower() != "identity":
+            raise CallError(415, "the body must not have a Content-Encoding")
+        body, declared = bytearray(), int(self.request.headers.get("content-length", 0))
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                _check_size(declared)
+                async for chunk in self.request.stream():
+                    if chunk:
+                        body += chunk
+                        _check_size(len(body))
+                        on_growth(len(body))
+        except TimeoutError:
+            raise CallError(408, f"the body has not arrived within {TIMEOUT_S} s") from None
+        except ClientDisconnect:
+            raise CallError(499, "the client has disconnected") from None
+        return bytes(body)
+
+    async def fail_when_disconnected(self) -> None:
+        while (await self.request.receive())["type"] != "http.disconnect":
+            pass
+        raise CallError(499, "the client has disconnected")
+
+    async def start(self, status: int, media_type: str, headers: Mapping[str, str]) -> None:
+        self.is_started = True
+        pairs = {**_HEADERS, "content-type": media_type, **headers}.items()
+        encoded = [(name.encode(), value.encode()) for name, value in pairs]
+        await self._send({"type": "http.response.start", "status": status, "headers": encoded})
+
+    async def write(self, data: bytes) -> None:
+        """Return once the connection has taken most of the data. uvicorn waits only before a write."""
+        for part in (data, b""):
+            await self._send({"type": "http.response.body", "body": part, "more_body": True})
+
+    async def end(self, data: bytes = b"") -> None:
+        await self._send({"type": "http.response.body", "body": data})
+
+    async def respond(
+        self, body: bytes, media_type: str = JSON, status: int = 200, headers: Mapping[str, str] | None = None
+    ) -> None:
+        await self.start(status, media_type, {"content-length": str(len(body)), **(headers or {})})
+        await self.end(body)
+
+
+def parse(body: bytes, kind: type[S]) -> S:
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ValueError(f"the body is invalid: {error}") from None
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > MAX_REQUEST_BYTES:
+        raise CallError(413, f"a request may have at most {MAX_REQUEST_BYTES} bytes")

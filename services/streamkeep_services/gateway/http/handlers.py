@@ -1,0 +1,168 @@
+"""The handlers of the HTTP routes that publish and read. Their docstrings go into the OpenAPI document."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from itertools import chain
+
+import msgspec
+from msgspec import UNSET
+from msgspec.json import encode
+
+from streamkeep_common.limits import KIB, MIB
+from streamkeep_services.gateway.callers import Caller
+from streamkeep_services.gateway.core import Gateway, first_of
+from streamkeep_services.gateway.errors import CallError
+from streamkeep_services.gateway.formats import Formats
+from streamkeep_services.gateway.http import shapes
+from streamkeep_services.gateway.http.exchange import JSON, Exchange, parse
+from streamkeep_services.gateway.http.records import confluent_records, json_records, new_records
+from streamkeep_services.gateway.options import HEARTBEAT_S
+from streamkeep_services.gateway.reading import Reading, Selection, Step, read
+from streamkeep_services.gateway.relay import NewRecords, Share
+
+EVENTS = "text/event-stream"
+CONFLUENT = "application/vnd.kafka.v2+json"
+CONFLUENT_BODIES = ("application/vnd.kafka.json.v2+json", "application/vnd.kafka.binary.v2+json")
+
+_CONFLUENT_BODY = re.compile(r"application/vnd\.kafka(\.json|\.binary)?(\.v[12])?\+json")
+_SECRET_HEADERS = {"authorization", "proxy-authorization", "cookie"}
+_PAGE_BYTES = MIB
+_EVENT_IDS_BYTES = 32 * KIB
+
+
+async def publish_record(
+    gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.RecordQuery
+) -> None:
+    """Store the body, byte for byte, as the value of one record."""
+    kept = set(map(str.lower, query.header))
+    if secret := kept & _SECRET_HEADERS:
+        raise ValueError(f"the header {min(secret)} holds credentials, and cannot be stored")
+    headers = [
+        (name.decode(), value) for name, value in exchange.request.headers.raw if name.decode() in kept
+    ]
+    body = await _body(gateway, caller, exchange)
+    records = NewRecords(
+        [body], [_key(query)], [headers], [] if query.partition is UNSET else [query.partition]
+    )
+    (position,) = await gateway.publish(
+        caller, exchange.path["topic"], records, _formats(caller, query), len(body)
+    )
+    await exchange.respond(encode(shapes.Position(*position)))
+
+
+async def publish_batch(
+    gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.BatchQuery
+) -> None:
+    """Store several records."""
+    body = await _body(gateway, caller, exchange)
+    records = new_records(parse(body, shapes.Batch))
+    positions = await gateway.publish(
+        caller, exchange.path["topic"], records, _formats(caller, query), len(body)
+    )
+    await exchange.respond(encode(shapes.Positions([shapes.Position(*each) for each in positions])))
+
+
+async def produce(gateway: Gateway, caller: Caller, exchange: Exchange, _query: shapes.Strict) -> None:
+    """Store records as Confluent's REST API v2 does, in its json or binary format."""
+    media_type = exchange.request.headers.get("content-type", "").partition(";")[0].strip().lower()
+    if (found := _CONFLUENT_BODY.fullmatch(media_type)) is None:
+        raise CallError(415, f"the Content-Type must be {' or '.join(CONFLUENT_BODIES)}")
+    if (number := exchange.path.get("partition")) and not re.fullmatch("[0-9]{1,9}", number):
+        raise ValueError(f"{number!r} is not a partition's number")
+    body = await _body(gateway, caller, exchange)
+    try:
+        records = confluent_records(
+            parse(body, shapes.ConfluentBatch), int(number) if number else None, is_json=found[1] == ".json"
+        )
+    except msgspec.DecodeError:
+        raise ValueError("in the binary format, keys and values must be base64 strings") from None
+    positions = await gateway.publish(caller, exchange.path["topic"], records, Formats(), len(body))
+    await exchange.respond(
+        encode(shapes.ConfluentOffsets([shapes.ConfluentOffset(*each) for each in positions])), CONFLUENT
+    )
+
+
+async def read_page(gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.PageQuery) -> None:
+    """Return the next records, and the cursor after them."""
+    selection, now = _selection(caller, exchange, query, query.start), gateway.clock.monotonic
+
+    async def collect(reading: Reading, share: Share) -> bytes:
+        began_s, reader = now(), reading.reader
+        records: list[shapes.Record] = []
+        while len(records) < query.limit and share.size_bytes < _PAGE_BYTES:
+            wait_s = max(0 if records else query.wait_ms / 1_000, 0 if reader.is_at_end else HEARTBEAT_S)
+            if (left_s := began_s + wait_s - now()) <= 0 or (
+                records and not gateway.budget.has_room("responses")
+            ):
+                break
+            for shown in (await reading.step(query.limit - len(records), min(left_s, HEARTBEAT_S))).records:
+                records += (more := json_records(shown, selection.formats))
+                share.resize(share.size_bytes + len(encode(more)))
+        return encode(shapes.Page(records, str(reader.cursor), not reader.is_at_end))
+
+    async def respond(reading: Reading) -> None:
+        with Share(gateway.budget, "responses") as share:
+            body = await collect(reading, share)
+        await gateway.deliver(caller, body, write)
+
+    async def write(body: bytes) -> None:
+        await exchange.start(200, JSON, {"content-length": str(len(body))})
+        await exchange.write(body)
+
+    await first_of(read(gateway, caller, selection, respond), exchange.fail_when_disconnected())
+    await exchange.end()
+
+
+async def read_events(
+    gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.EventsQuery
+) -> None:
+    """Follow a topic as server-sent events, whose ids are cursors. `Last-Event-ID` replaces `start`.
+
+    A `message` has a Record. A `position` comes first, and as a heartbeat.
+    A `failure` has an Error, and is the last event.
+    """
+    selection = _selection(
+        caller, exchange, query, exchange.request.headers.get("last-event-id") or query.start
+    )
+
+    async def respond(reading: Reading) -> None:
+        await exchange.start(200, EVENTS, {"x-accel-buffering": "no"})
+        max_records = _EVENT_IDS_BYTES // len(str(reading.reader.cursor))
+        await reading.follow(max_records, partial(_events, selection.formats), exchange.write)
+
+    await first_of(read(gateway, caller, selection, respond), exchange.fail_when_disconnected())
+
+
+def _events(formats: Formats, step: Step) -> bytes:
+    if not step.records:
+        return b"retry: 1000\nevent: position\nid: %b\ndata: {}\n\n" % str(step.after).encode()
+    ids = step.before.after_each(shown.batch for shown in step.records)
+    records = chain.from_iterable(json_records(shown, formats) for shown in step.records)
+    return b"".join([b"id: %b\ndata: %b\n\n" % each for each in zip(ids, map(encode, records), strict=True)])
+
+
+async def _body(gateway: Gateway, caller: Caller, exchange: Exchange) -> bytes:
+    def count(size_bytes: int) -> None:
+        share.resize(0)
+        gateway.check_room(caller)
+        share.resize(size_bytes)
+
+    with Share(gateway.budget, "requests") as share:
+        return await exchange.body(count)
+
+
+def _key(query: shapes.RecordQuery | shapes.EventsQuery) -> bytes | None:
+    return None if query.key is UNSET else query.key.encode()
+
+
+def _formats(caller: Caller, query: shapes.FormatQuery) -> Formats:
+    messages = {name: getattr(query, name, "") for name in ("key_message", "value_message")}
+    return caller.formats(
+        key=query.key_format == "registry", value=query.value_format == "registry", **messages
+    )
+
+
+def _selection(caller: Caller, exchange: Exchange, query: shapes.EventsQuery, start: str) -> Selection:
+    return Selection(exchange.path["topic"], start, query.partition, _key(query), _formats(caller, query))

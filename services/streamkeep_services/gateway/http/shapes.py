@@ -1,0 +1,178 @@
+"""The queries and JSON bodies of the HTTP API. They validate requests, and make up the OpenAPI document."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+
+from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_PARTITIONS_PER_TOPIC, MAX_TIMESTAMP_MS
+from streamkeep_services.gateway.options import MAX_HTTP_RECORDS, TIMEOUT_S
+
+Json = Raw | UnsetType
+Partition = Annotated[int, Meta(ge=0, le=MAX_PARTITIONS_PER_TOPIC - 1)]
+Text = str | UnsetType | None
+Format = Annotated[
+    Literal["bytes", "registry"],
+    Meta(description="With `registry`, JSON is converted with the registered schema."),
+]
+MessageType = Annotated[str, Meta(description="The message type, if the Protobuf schema has several.")]
+Start = Annotated[str, Meta(description="`earliest`, `latest` or a cursor.")]
+
+
+class Strict(Struct, forbid_unknown_fields=True):
+    """A misspelled name is an error."""
+
+
+class FormatQuery(Strict):
+    """The formats of keys and values."""
+
+    key_format: Format = "bytes"
+    value_format: Format = "bytes"
+
+
+class BatchQuery(FormatQuery):
+    """The options of a batch."""
+
+    key_message: MessageType = ""
+    value_message: MessageType = ""
+
+
+class RecordQuery(BatchQuery):
+    """The rest of a record whose value is the body."""
+
+    key: Annotated[str, Meta(description="The record's key.")] | UnsetType = UNSET
+    partition: Annotated[Partition, Meta(description="By default the key decides.")] | UnsetType = UNSET
+    header: Annotated[tuple[str, ...], Meta(description="The HTTP headers to store with the record.")] = ()
+
+
+class EventsQuery(FormatQuery):
+    """What to follow."""
+
+    start: Start = "latest"
+    partition: Annotated[tuple[Partition, ...], Meta(description="By default, all partitions.")] = ()
+    key: Annotated[str, Meta(description="Only the records with this key.")] | UnsetType = UNSET
+
+
+class PageQuery(EventsQuery):
+    """What to read once."""
+
+    start: Start = "earliest"
+    limit: Annotated[int, Meta(ge=1, le=MAX_HTTP_RECORDS, description="The most records.")] = 100
+    wait_ms: Annotated[
+        int, Meta(ge=0, le=TIMEOUT_S * 1_000, description="How long to wait for a first record.")
+    ] = 0
+
+
+class Header(Strict):
+    """Has either `value` or `value_base64`."""
+
+    name: str
+    value: Text = UNSET
+    value_base64: bytes | UnsetType = UNSET
+
+
+class Content(Strict, omit_defaults=True, kw_only=True):
+    """A key and a value, each as text, as base64 or as JSON."""
+
+    key: Text = UNSET
+    key_base64: bytes | UnsetType = UNSET
+    key_json: Json = UNSET
+    value: Text = UNSET
+    value_base64: bytes | UnsetType = UNSET
+    value_json: Json = UNSET
+
+
+class NewRecord(Content):
+    """Has one form of the value, and at most one of the key. A `value` of null is a tombstone."""
+
+    headers: Annotated[tuple[Header, ...], Meta(max_length=MAX_HEADERS_PER_RECORD)] = ()
+    partition: Partition | None = None
+    timestamp_ms: Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)] | None = None
+
+
+class Batch(Strict):
+    """Records to publish."""
+
+    records: Annotated[list[NewRecord], Meta(min_length=1, max_length=MAX_HTTP_RECORDS)]
+
+
+class Position(Struct):
+    """Where a record is stored."""
+
+    partition: int
+    offset: int
+
+
+class Positions(Struct):
+    """One position for each record, in the request's order."""
+
+    positions: list[Position]
+
+
+class Record(Content, forbid_unknown_fields=False):
+    """Keys and values are text if they are UTF-8, and otherwise base64.
+
+    With the format `registry` they are JSON, unless `key_error` or `value_error` says why not.
+    """
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+    headers: list[Header]
+    key_error: str | UnsetType = UNSET
+    value_error: str | UnsetType = UNSET
+
+
+class Page(Struct):
+    """Pass `cursor` as the next `start`. `more` says that the end of the topic was not reached."""
+
+    records: list[Record]
+    cursor: str
+    more: bool
+
+
+class Error(Struct, omit_defaults=True):
+    """`code` is gRPC's name for the status. `error_code` is Confluent's, on its routes.
+
+    If records may have been stored, `outcomes` has S (stored), N (not stored) or U (unknown) for each.
+    """
+
+    status: int
+    code: str
+    message: str
+    outcomes: str = ""
+    error_code: int = 0
+
+
+class ConfluentRecord(Strict):
+    """The key and value are any JSON, or base64 strings, as the content type says."""
+
+    key: Json = UNSET
+    value: Json = UNSET
+    partition: Partition | None = None
+
+
+class ConfluentBatch(Strict):
+    """A produce request of Confluent's REST API v2."""
+
+    records: Annotated[list[ConfluentRecord], Meta(min_length=1, max_length=MAX_HTTP_RECORDS)]
+    key_schema: None = None
+    key_schema_id: None = None
+    value_schema: None = None
+    value_schema_id: None = None
+
+
+class ConfluentOffset(Position):
+    """A record that fails makes the whole request fail, so there is never an error here."""
+
+    error_code: None = None
+    error: None = None
+
+
+class ConfluentOffsets(Struct):
+    """A produce response of Confluent's REST API v2."""
+
+    offsets: list[ConfluentOffset]
+    key_schema_id: None = None
+    value_schema_id: None = None
