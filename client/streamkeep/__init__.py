@@ -23,9 +23,9 @@ from streamkeep_common import version as _version
 
 if typing.TYPE_CHECKING:
     from streamkeep import errors
+    from streamkeep._cluster.client import Client
     from streamkeep.admin.access import AccessDecision
     from streamkeep.admin_client import Admin
-    from streamkeep.client import Client
     from streamkeep.consumer.consumer import Consumer
     from streamkeep.consumer.interceptors import ConsumerInterceptor
     from streamkeep.consumer.metrics import ConsumerMetrics
@@ -53,7 +53,7 @@ _MODULES = {
     "Acl": "streamkeep_common.image.access",
     "Admin": "streamkeep.admin_client",
     "AtTime": "streamkeep.offsets",
-    "Client": "streamkeep.client",
+    "Client": "streamkeep._cluster.client",
     "CommittedOffset": "streamkeep.groups.offsets",
     "ConsumedBatch": "streamkeep.consumer.records",
     "Consumer": "streamkeep.consumer.consumer",

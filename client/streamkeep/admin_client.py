@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.tier import TierAdmin
-from streamkeep.client import Client
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.progress import OnProgress, ignore_progress
@@ -35,7 +35,7 @@ class Admin(TierAdmin):
     """
 
     async def _own_topics_to_tier(self) -> list[str]:
-        from streamkeep.applications import untiered_own_topics
+        from streamkeep._topics.applications import untiered_own_topics
 
         return await untiered_own_topics(self._client, self)
 

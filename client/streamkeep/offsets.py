@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from streamkeep.client import Client
-from streamkeep.routing import Asked, ask_leaders
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import Asked, ask_leaders
+from streamkeep._program.user_values import time_to_read_from
 from streamkeep.topic_partition import TopicPartition
-from streamkeep.user_values import time_to_read_from
 from streamkeep_common.errors import NoQuorumError, NotLeaderError, StreamkeepError, TimedOutError
 from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_OFFSETS
 from streamkeep_proto.v1.broker_pb2 import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple, TypeVar
 
-from streamkeep.user_values import whole_number
+from streamkeep._program.user_values import whole_number
 
 
 class TopicPartition(NamedTuple):

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 from streamkeep import Admin, Client, Consumer, Producer
-from streamkeep.routing import find_hosts
+from streamkeep._cluster.routing import find_hosts
 from tests.bench.__main__ import WORK, resident_mib
 from tests.bench.driver import Driver
 from tests.bench.drivers.drive_streamkeep import send_many

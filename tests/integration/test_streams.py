@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from streamkeep import compacted
+from streamkeep._topics import compacted
 from streamkeep.blocking import Admin, Producer
 from streamkeep.errors import (
     InvalidTimestampError,

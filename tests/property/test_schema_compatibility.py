@@ -18,7 +18,7 @@ from google.protobuf.message_factory import GetMessageClass
 from google.protobuf.unknown_fields import UnknownFieldSet
 from jsonschema.validators import validator_for
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 from tests.support.schemas import avro_schemas, json_schemas, protobuf_schemas
 
 SEED = int(os.environ.get("SEED", "0"))

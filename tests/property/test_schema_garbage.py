@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 from tests.support.schemas import avro_schemas, json_schemas, protobuf_schemas
 
 SEEDS = range(int(os.environ.get("PAIRS", "150")))

@@ -10,10 +10,10 @@ from random import Random
 
 from google.protobuf.message_factory import GetMessageClass
 
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep.datatypes.branches import with_names
 from streamkeep.datatypes.messages import typed_message
 from streamkeep.datatypes.values import encode_decoded
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.avro_json import AvroJson
 from streamkeep.serializers.registry.formats import DescriptorFormat, MessageFormat

@@ -10,7 +10,7 @@ from urllib.parse import unquote, urlsplit
 
 def compiled_protobuf(text):
     """Return a .proto file as the descriptor in base64 that Confluent's Python client registers."""
-    from streamkeep.schema_formats import Schema, parse
+    from streamkeep._schema_formats import Schema, parse
 
     return parse(Schema("PROTOBUF", text)).descriptor
 

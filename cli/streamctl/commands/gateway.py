@@ -109,7 +109,7 @@ async def _serve(invocation: Invocation, options: GatewayOptions) -> None:
 def _options(invocation: Invocation, *, listen: str, grpc_listen: str, **flags: Any) -> GatewayOptions:
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
-    from streamkeep.client import parse_bootstrap
+    from streamkeep._cluster.client import parse_bootstrap
     from streamkeep_services.gateway.options import DEFAULT_GRPC_PORT, DEFAULT_PORT, GatewayOptions
     from streamkeep_services.web.addresses import parse_listen
 

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports.table import Table
-from streamkeep.applications import Application, find_applications, read_from
+from streamkeep._topics.applications import Application, find_applications, read_from
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 
 if TYPE_CHECKING:

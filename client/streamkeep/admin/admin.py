@@ -22,6 +22,12 @@ from typing import Literal, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
+from streamkeep._cluster.client import Client, client_for
+from streamkeep._cluster.cluster_view import TopicView
+from streamkeep._cluster.coordinators import Target
+from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
+from streamkeep._cluster.routing import Asked, Item, ask_hosts, ask_leaders, transaction_host
+from streamkeep._program.user_values import offset_of
 from streamkeep.admin import queues
 from streamkeep.admin.access import AccessDecision, acl_records, log_warnings, user_record
 from streamkeep.admin.hashing import Hashes
@@ -57,9 +63,6 @@ from streamkeep.admin.waits import (
     topic_since,
     until_clear,
 )
-from streamkeep.client import Client, client_for
-from streamkeep.cluster_view import TopicView
-from streamkeep.coordinators import Target
 from streamkeep.groups.offsets import (
     CommittedOffset,
     commit_offsets,
@@ -68,9 +71,7 @@ from streamkeep.groups.offsets import (
     fetch_offsets,
     partitions_message,
 )
-from streamkeep.metadata_cache import TOPICS_AT_A_TIME
 from streamkeep.offsets import Isolation, OffsetQuestion, delete_records, describe_producers, list_offsets
-from streamkeep.routing import Asked, Item, ask_hosts, ask_leaders, transaction_host
 from streamkeep.security import Credentials, Tls
 from streamkeep.topic_partition import (
     AnyTopicPartition,
@@ -78,7 +79,6 @@ from streamkeep.topic_partition import (
     topic_partition_of,
     topic_partitions_of,
 )
-from streamkeep.user_values import offset_of
 from streamkeep_common import methods
 from streamkeep_common.authorization.validation import (
     MAX_QUOTA_LIMIT,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep_common.errors import StreamkeepError, TimedOutError, raise_if_error
 from streamkeep_common.methods import HASH_REPLICAS
 from streamkeep_common.progress import OnProgress, ProgressDeadline

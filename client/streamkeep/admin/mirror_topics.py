@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from typing import Any
 
-from streamkeep.client import Client
-from streamkeep.coordinators import Target
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
 from streamkeep_common import methods
 from streamkeep_common.errors import UnsupportedFeatureError, raise_if_error
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL

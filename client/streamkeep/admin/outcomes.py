@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
-from streamkeep.metadata_cache import TOPICS_AT_A_TIME
-from streamkeep.routing import Item
+from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
+from streamkeep._cluster.routing import Item
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, from_proto, to_proto
 from streamkeep_proto.v1 import errors_pb2

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import Host, find_hosts, group_host
 from streamkeep.groups.offsets import fetch_offsets
 from streamkeep.offsets import Isolation, OffsetQuestion, list_offsets
-from streamkeep.routing import Host, find_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.errors import (

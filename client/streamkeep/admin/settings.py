@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from streamkeep.user_values import whole_number
+from streamkeep._program.user_values import whole_number
 from streamkeep_common.errors import (
     InvalidSettingError,
 )

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from streamkeep.client import Client
-from streamkeep.routing import group_host
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import group_host
 from streamkeep_common import methods
 from streamkeep_common.share_groups import SHARE_PROTOCOL_TYPE
 from streamkeep_proto.v1.groups_pb2 import (

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.tier_repair import TierReport, give_up, only_in_bucket, planned, repair
 from streamkeep.admin.tier_status import TierStatus, tier_status
-from streamkeep.coordinators import Target
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.bucket_urls import checked_bucket_url

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import Asked, ask_leaders
 from streamkeep.admin.tier_status import PartitionTier
-from streamkeep.client import Client
-from streamkeep.routing import Asked, ask_leaders
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownTopicError
 from streamkeep_common.findings import Finding, Kind, Severity

@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 
-from streamkeep.cluster_view import TopicView
+from streamkeep._cluster.cluster_view import TopicView
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownTopicError
 from streamkeep_common.retry import Backoff, RetryPolicy

@@ -8,13 +8,13 @@ from fnmatch import fnmatchcase
 from functools import partial
 from typing import Final
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.applications import untiered_own_topics
 from streamkeep.admin.settings import carried_settings
-from streamkeep.applications import untiered_own_topics
 from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
 from streamkeep.backup.pieces import MismatchError
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
 from streamkeep.mirror.planning import is_tiered

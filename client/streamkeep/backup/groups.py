@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of, groups_with_members
 from streamkeep.mirror.copying.group_offsets import commit_groups
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from contextlib import closing
 from itertools import chain
 
+from streamkeep._cluster.client import Client
 from streamkeep.backup.archive import Backup, Meter
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, UnreadableObjectError
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import long_work_deadline
 from streamkeep.mirror.logs.appending import Appender, MirrorAppends
 from streamkeep.mirror.logs.frames import Chunk

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
-from streamkeep.durability import Durability, weakenings
+from streamkeep.mirror.durability import Durability, weakenings
 from streamkeep.mirror.planning import settings_in
 from streamkeep_common.findings import Finding, listed
 from streamkeep_common.holds import hold_of

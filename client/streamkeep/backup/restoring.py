@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings, groups, plans, tiers, units
 from streamkeep.backup import topics as mirrors
@@ -17,10 +18,9 @@ from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
 from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
-from streamkeep.client import Client
-from streamkeep.durability import durability_of
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.copying.acls import ACLS_AT_A_TIME
+from streamkeep.mirror.durability import durability_of
 from streamkeep.mirror.logs.appending import MirrorAppends
 from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MAX_SKIP, change_to

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.mirror_topics import alter_mirrors
 from streamkeep.admin.tier import TierAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.archive import in_parallel
 from streamkeep.backup.plans import held_limits
 from streamkeep.backup.reports import BackupError
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of, describe_topics, offsets_of
 from streamkeep.mirror.operations.plans import change_to
 from streamkeep.mirror.planning import is_compacted, settings_in

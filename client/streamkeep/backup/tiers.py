@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from streamkeep.client import Client
-from streamkeep.coordinators import Target
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
+from streamkeep._cluster.routing import Asked, ask_leaders
 from streamkeep.mirror.catalog import admin_of
-from streamkeep.routing import Asked, ask_leaders
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error

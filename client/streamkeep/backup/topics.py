@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings, create_mirror
 from streamkeep.admin.settings import overrides_in
 from streamkeep.backup.plans import taken_error
-from streamkeep.client import Client
-from streamkeep.durability import Durability, durability_of
 from streamkeep.mirror.catalog import admin_of, describe_topics, offsets_of
+from streamkeep.mirror.durability import Durability, durability_of
 from streamkeep.mirror.operations.plans import change_to
 from streamkeep.mirror.operations.steps import apply
 from streamkeep.mirror.progress.points import partitions_in

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 
-from streamkeep.applications import (
+from streamkeep._cluster.client import Client
+from streamkeep._topics.applications import (
     CONNECT_OFFSETS_TOPIC,
     Connector,
     Rows,
@@ -15,9 +16,8 @@ from streamkeep.applications import (
 )
 from streamkeep.backup import findings
 from streamkeep.backup.archive import Backup
-from streamkeep.client import Client
-from streamkeep.companions import Selection, missing_companions
 from streamkeep.mirror.catalog import admin_of, describe_topics
+from streamkeep.mirror.companions import Selection, missing_companions
 from streamkeep.mirror.selections import without_unused_registry
 from streamkeep_common.findings import Finding, messages
 from streamkeep_common.mirroring import is_being_restored

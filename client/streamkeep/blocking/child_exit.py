@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Callable
 
-from streamkeep.stop_signals import has_run_handled, replace_default
+from streamkeep._program.stop_signals import has_run_handled, replace_default
 from streamkeep_common.forks import is_forked
 from streamkeep_common.platforms import IS_UNIX, at_fork, has_gevent_threads
 

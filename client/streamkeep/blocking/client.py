@@ -9,9 +9,9 @@ from typing import TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
+from streamkeep._cluster.client import BROKER_TIMEOUT_S
+from streamkeep._cluster.client import Client as LoopClient
 from streamkeep.blocking.handle import Handle
-from streamkeep.client import BROKER_TIMEOUT_S
-from streamkeep.client import Client as LoopClient
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network, UnaryMethod

@@ -13,6 +13,8 @@ from operator import length_hint
 from types import TracebackType
 from typing import Any, Generic, ParamSpec, TypeVar, Unpack, overload
 
+from streamkeep._program.user_functions import UNRUN, unrun_error
+from streamkeep._program.user_values import check_max_records
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
 from streamkeep.blocking.handoff import Handoff
@@ -37,8 +39,6 @@ from streamkeep.offsets import Isolation
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition
-from streamkeep.user_functions import UNRUN, unrun_error
-from streamkeep.user_values import check_max_records
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.cursor import AnyBatch, Cursor
 from streamkeep.consumer.group.holdings import Notice
 from streamkeep.consumer.group.loops import Outcome

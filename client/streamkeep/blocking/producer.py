@@ -10,6 +10,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, Unpack, overload
 
+from streamkeep._program.user_values import partition_number
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.delivery import Deliveries, Delivery, delivery_of
 from streamkeep.blocking.handle import Handle, inherited_error
@@ -37,7 +38,6 @@ from streamkeep.producer.transactions.state import TransactionState
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition
-from streamkeep.user_values import partition_number
 from streamkeep_common.errors import BufferFullError, StreamkeepError, UnknownPartitionError
 from streamkeep_common.limits import MIB
 from streamkeep_common.partitioning import Partitioner

@@ -10,6 +10,7 @@ from functools import partial
 from types import TracebackType
 from typing import Generic, Literal, Self
 
+from streamkeep._program.stop_signals import handling_stop_signals
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
 from streamkeep.blocking.portal import PORTAL
@@ -21,7 +22,6 @@ from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import RunOptions
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.stop_signals import handling_stop_signals
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network

@@ -11,7 +11,7 @@ from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.records import Record
 
 if TYPE_CHECKING:
-    from streamkeep.client import Client
+    from streamkeep._cluster.client import Client
 
 
 @dataclass(kw_only=True)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect.control.log import open_control
 from streamkeep.connect.control.operations import change
 from streamkeep.connect.control.state import Status

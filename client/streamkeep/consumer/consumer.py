@@ -21,7 +21,8 @@ from contextlib import aclosing
 from types import TracebackType
 from typing import Any, Generic, Self, Unpack, overload
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._program.user_values import check_max_records
 from streamkeep.consumer.group.loops import LoopWatcher, Outcome
 from streamkeep.consumer.group.reading import GroupReading
 from streamkeep.consumer.group.subscription import Hook, Topics
@@ -48,7 +49,6 @@ from streamkeep.topic_partition import (
     AnyTopicPartition,
     TopicPartition,
 )
-from streamkeep.user_values import check_max_records
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 

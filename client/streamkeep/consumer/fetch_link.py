@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from streamkeep.client import Client
-from streamkeep.connections import Purpose
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.connections import Purpose
 from streamkeep.consumer.partition_reader import NOT_SUBSCRIBED, PartitionReader
 from streamkeep_common.broker_streams import RECONNECT, run_stream
 from streamkeep_common.client_log import get_logger

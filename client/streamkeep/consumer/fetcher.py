@@ -12,9 +12,9 @@ from collections import deque
 from collections.abc import Collection, Iterator
 from typing import Literal
 
-from streamkeep.client import Client
-from streamkeep.cluster_view import NO_ADDRESS
-from streamkeep.connections import OwnLoop
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.cluster_view import NO_ADDRESS
+from streamkeep._cluster.connections import OwnLoop
 from streamkeep.consumer.fetch_link import FetchContext, FetchLink
 from streamkeep.consumer.metrics import ConsumerCounts
 from streamkeep.consumer.options import ConsumerOptions

@@ -22,7 +22,9 @@ from datetime import timedelta
 from operator import length_hint
 from typing import Any
 
-from streamkeep.client import Client, client_for
+from streamkeep._cluster.client import Client, client_for
+from streamkeep._program.user_functions import ASYNC, UNRUN, check_function, check_methods, unrun_error
+from streamkeep._program.user_values import offset_of
 from streamkeep.consumer.cursor import AnyBatch, Cursor
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.consumer.fetcher import Fetcher
@@ -55,8 +57,6 @@ from streamkeep.topic_partition import (
     topic_partition_of,
     topic_partitions_of,
 )
-from streamkeep.user_functions import ASYNC, UNRUN, check_function, check_methods, unrun_error
-from streamkeep.user_values import offset_of
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     ClosedError,

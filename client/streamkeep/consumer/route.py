@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from streamkeep.cluster_view import NO_ADDRESS
+from streamkeep._cluster.cluster_view import NO_ADDRESS
 from streamkeep.consumer.fetch_link import FetchContext, FetchLink
 from streamkeep_common.retry import Backoff, RetryPolicy
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import may_succeed_later
+from streamkeep._program.user_values import whole_number
 from streamkeep.consumer.partition_reader import BEGINNING
 from streamkeep.offsets import AtTime, Isolation, OffsetQuestion, list_offsets
-from streamkeep.routing import may_succeed_later
 from streamkeep.topic_partition import TopicPartition
-from streamkeep.user_values import whole_number
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
 

@@ -6,10 +6,10 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from streamkeep.client import Client
-from streamkeep.routing import ask_hosts
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import ask_hosts
+from streamkeep._program.user_values import offset_of
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partition_of
-from streamkeep.user_values import offset_of
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError, from_proto
 from streamkeep_common.methods import COMMIT_OFFSETS, DELETE_OFFSETS, FETCH_OFFSETS
 from streamkeep_common.retry import RetryPolicy, call_with_retries

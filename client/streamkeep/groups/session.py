@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Protocol
 
-from streamkeep.client import Client
-from streamkeep.connections import Purpose
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.connections import Purpose
+from streamkeep._cluster.routing import find_hosts
 from streamkeep.groups.membership import Membership
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import OnCommitted, Outbox
-from streamkeep.routing import find_hosts
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.broker_streams import RECONNECT, run_stream
 from streamkeep_common.client_log import get_logger

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.config import KAFKA_SCHEME, STATE_PREFIX, check_link_name, is_link_name
 from streamkeep.mirror.progress.checkpoints import is_about_record

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.coordinators import Target
 from streamkeep.offsets import Isolation, OffsetQuestion
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnknownTopicError, from_proto

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Final
 
-from streamkeep import companions, durability
+from streamkeep.mirror import companions, durability
 from streamkeep_common.findings import Finding, Kind, Severity
 
 _LEAVE_OUT: Final = "Correct that, or leave it out by listing only the other topics with --topic."

@@ -14,8 +14,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
 
-from streamkeep.client import Client, parse_bootstrap
-from streamkeep.references import resolve_references
+from streamkeep._cluster.client import Client, parse_bootstrap
+from streamkeep._program.references import resolve_references
 from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
 from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.mirroring import LOCAL_SETTINGS

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import CommitErrors
 from streamkeep.groups.session import MemberSession

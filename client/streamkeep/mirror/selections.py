@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Set
 from typing import Final
 
-from streamkeep.applications import Rows, find_applications, read_from
-from streamkeep.client import Client
-from streamkeep.companions import Selection
+from streamkeep._cluster.client import Client
+from streamkeep._topics.applications import Rows, find_applications, read_from
+from streamkeep.mirror.companions import Selection
 from streamkeep.offsets import list_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError

@@ -11,13 +11,13 @@ import math
 import random
 from typing import Protocol
 
+from streamkeep._program.user_values import partition_number
 from streamkeep.producer.batch import ENTRY_OVERHEAD_BYTES, Batch
 from streamkeep.producer.buffer_pool import BufferPool
 from streamkeep.producer.columns import Columns
 from streamkeep.producer.delivery import Receipt, Span
 from streamkeep.producer.partitioner import NO_LEADER, TURN_BYTES, StickyPartitioner
 from streamkeep.producer.sequencer import Sequencer
-from streamkeep.user_values import partition_number
 from streamkeep_common.errors import UnknownPartitionError
 from streamkeep_common.limits import KIB, MAX_RECORDS_PER_BATCH
 from streamkeep_common.partitioning import KeyHashes

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence, Sized
 from typing import Any
 
+from streamkeep._program.user_values import warn_of_seconds, whole_number
 from streamkeep.producer.batch import ENTRY_OVERHEAD_BYTES, Headers
-from streamkeep.user_values import warn_of_seconds, whole_number
 from streamkeep_common.errors import BatchTooLargeError
 from streamkeep_common.limits import (
     MAX_BATCH_BYTES,

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
+from streamkeep._program.user_functions import check_methods
+from streamkeep._program.user_values import partition_number
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.serializers import BYTES, FetchesSchemas, SchemaRegistryError, Serializer
-from streamkeep.user_functions import check_methods
-from streamkeep.user_values import partition_number
 from streamkeep_common.errors import RecordEncodeError
 
 Field = Literal["key", "value"]

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from streamkeep._program.user_functions import check_methods
 from streamkeep.producer.delivery import Delivery, RecordMetadata, watch
 from streamkeep.producer.record import ProducerRecord
-from streamkeep.user_functions import check_methods
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)

@@ -10,9 +10,10 @@ from dataclasses import fields
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
+from streamkeep._cluster.client import Client, client_for
+from streamkeep._program.stop_signals import StopCause
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.queues import is_empty
-from streamkeep.client import Client, client_for
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.queues.handlers import HandlerPool, check_handler
 from streamkeep.queues.hooks import Around, Initializer
@@ -24,7 +25,6 @@ from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions,
 from streamkeep.queues.threads import Handler
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.stop_signals import StopCause
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import ClosedError, StoppedError, StreamkeepError
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, queue_definition

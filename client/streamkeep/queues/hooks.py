@@ -10,9 +10,9 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
+from streamkeep._program.user_functions import ASYNC, UNRUN, kind_of, unrun_error
 from streamkeep.queues.results import UnusableResult
 from streamkeep.queues.threads import Handler
-from streamkeep.user_functions import ASYNC, UNRUN, kind_of, unrun_error
 from streamkeep_common.client_log import get_logger
 
 J = TypeVar("J")

@@ -8,9 +8,9 @@ import asyncio
 from contextlib import suppress
 from typing import Literal
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.dead_letters import PREFIX, TOPIC_SETTINGS, TRUNCATED, send_dead_letter
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.dead_letters import PREFIX, TOPIC_SETTINGS, TRUNCATED, send_dead_letter
 from streamkeep.producer.producer import Producer
 from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import AnyJob, raw_job

@@ -10,8 +10,8 @@ from math import ceil, isfinite
 from numbers import Real
 from typing import Any, Literal
 
-from streamkeep.user_functions import ASYNC, check_function
-from streamkeep.user_values import whole_number
+from streamkeep._program.user_functions import ASYNC, check_function
+from streamkeep._program.user_values import whole_number
 from streamkeep_common.queues import MAX_DELAY_MS
 
 MAX_CONCURRENCY = 10_000

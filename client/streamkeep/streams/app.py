@@ -9,9 +9,10 @@ from pathlib import Path
 from threading import Event
 from typing import Any, Literal, TypeVar, overload
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._program.stop_signals import StopCause
+from streamkeep._program.user_functions import check_function
 from streamkeep.security import Credentials, Tls
-from streamkeep.stop_signals import StopCause
 from streamkeep.streams.codecs import Format, key_codec, source_codec
 from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl import Stream, Table, stored_in
@@ -29,7 +30,6 @@ from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.planner import plan
-from streamkeep.user_functions import check_function
 from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")

@@ -14,6 +14,7 @@ from uuid import UUID
 import msgspec
 import msgspec.inspect
 
+from streamkeep._program.user_functions import check_methods
 from streamkeep.datatypes.branches import has_branches
 from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, Serializer
 from streamkeep.streams.errors import StateError
@@ -21,7 +22,6 @@ from streamkeep.streams.exact import PREFIX, ExactForm, identical
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
 from streamkeep.streams.keys import KeyVariants, canonical_json, encode_sorted
 from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
-from streamkeep.user_functions import check_methods
 
 T = TypeVar("T")
 

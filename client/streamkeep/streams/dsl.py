@@ -9,6 +9,14 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Generic, Literal, TypeVar, overload
 
+from streamkeep._program.user_functions import (
+    ASYNC,
+    GENERATOR,
+    UNRUN,
+    FunctionKind,
+    check_function,
+    unrun_error,
+)
 from streamkeep.producer.arguments import HeadersArgument
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import (
@@ -58,7 +66,6 @@ from streamkeep.streams.times import (
 from streamkeep.streams.topology.foreign_keys import add_foreign_key_join
 from streamkeep.streams.topology.graph import Graph, check_same_keys
 from streamkeep.streams.windows import Window, WindowSpec
-from streamkeep.user_functions import ASYNC, GENERATOR, UNRUN, FunctionKind, check_function, unrun_error
 
 K = TypeVar("K")
 L = TypeVar("L")

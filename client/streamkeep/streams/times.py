@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import TypeAlias
 
-from streamkeep.user_values import whole_number
+from streamkeep._program.user_values import whole_number
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 from streamkeep_common.settings.moments import parse_moment

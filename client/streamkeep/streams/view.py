@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from typing import TypeVar
 
+from streamkeep._cluster.client import client_for
 from streamkeep.blocking.client import Bootstrap, on_loop
 from streamkeep.blocking.handle import Handle
-from streamkeep.client import client_for
 from streamkeep.security import Credentials, Tls
 from streamkeep.streams.codecs import Format, codec_of, key_codec
 from streamkeep.streams.runtime.loading import TopicCopy

@@ -12,10 +12,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Protocol
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.admin.tier import TierAdmin
-from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import Record
 from streamkeep.security import Tls

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_services.registry.errors import Code, RequestError
 from streamkeep_services.registry.state import GLOBAL

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from streamkeep.schema_formats import MAX_SCHEMA_BYTES, InvalidSchemaError
+from streamkeep._schema_formats import MAX_SCHEMA_BYTES, InvalidSchemaError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
 from streamkeep_services.registry.access import ANYONE, Caller, Gate

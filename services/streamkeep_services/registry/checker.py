@@ -9,8 +9,8 @@ from abc import ABC, abstractmethod
 from dataclasses import astuple
 from typing import Any
 
-from streamkeep import schema_formats as formats
-from streamkeep.schema_formats import Comparison, InvalidSchemaError, Parsed, Problem, Schema
+from streamkeep import _schema_formats as formats
+from streamkeep._schema_formats import Comparison, InvalidSchemaError, Parsed, Problem, Schema
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ChildProcess
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES, SCHEMA_TYPES
+from streamkeep._schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES, SCHEMA_TYPES
 from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.schema_registry_pb2 import SchemaReference, SubjectConfig
 from streamkeep_services.registry.errors import Code, RequestError

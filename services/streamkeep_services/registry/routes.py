@@ -6,7 +6,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
-from streamkeep.schema_formats import SCHEMA_TYPES, InvalidSchemaError
+from streamkeep._schema_formats import SCHEMA_TYPES, InvalidSchemaError
 from streamkeep_common.authorization.terms import ALTER, DELETE, DESCRIBE, READ, WRITE
 from streamkeep_proto.v1.schema_registry_pb2 import StoredSchema, SubjectConfig
 from streamkeep_services.registry import commands

@@ -7,8 +7,8 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_common.image import SUBJECT_ACLS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_services.registry.access import Gate

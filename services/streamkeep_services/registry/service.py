@@ -8,8 +8,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from streamkeep.schema_formats import MAX_REFERENCES, InvalidSchemaError, Parsed, Schema, check_limits
-from streamkeep.schema_formats.model import fingerprint
+from streamkeep._schema_formats import MAX_REFERENCES, InvalidSchemaError, Parsed, Schema, check_limits
+from streamkeep._schema_formats.model import fingerprint
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.schema_registry_pb2 import NextSchemaId, SchemaReference, StoredSchema

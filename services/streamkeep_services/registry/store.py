@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.producer import Producer

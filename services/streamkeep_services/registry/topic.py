@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
+from streamkeep._topics.compacted import load
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.compacted import load
-from streamkeep.coordinators import Target
 from streamkeep.mirror.logs.diverged import diverged_topic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods

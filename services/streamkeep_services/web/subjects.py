@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.coordinators import Target
 from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, SUBJECT
 from streamkeep_common.errors import from_proto

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import NamedTuple
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import AuthenticationFailedError, UnsupportedFeatureError

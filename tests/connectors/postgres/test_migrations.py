@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.postgres import reader
 from streamkeep.connect.control.log import open_control

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse
 from tests.ecosystem.registry.servers import Answer, Registry
 from tests.ecosystem.registry.stories import Request
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from streamkeep.schema_formats import SCHEMA_TYPES
+from streamkeep._schema_formats import SCHEMA_TYPES
 from tests.ecosystem.registry import comparing, stories
 from tests.ecosystem.registry.servers import Registry
 from tests.ecosystem.registry.stories import Request

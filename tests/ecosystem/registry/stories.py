@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from streamkeep.schema_formats import SCHEMA_TYPES
+from streamkeep._schema_formats import SCHEMA_TYPES
 from tests.support.schemas import avro_schemas, json_schemas, protobuf_schemas
 
 GENERATORS = {"AVRO": avro_schemas, "JSON": json_schemas, "PROTOBUF": protobuf_schemas}

@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Admin, Producer
+from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.errors import AuthorizationFailedError
-from streamkeep.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep_common import methods
 from tests.integration.authorization.world import BROKER, COORDINATOR, simulated
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ import pytest
 from streamctl.commands.consume.consuming import read_spans
 from streamctl.errors import CommandError
 from streamkeep import Admin, CommittedOffset, Quota
-from streamkeep.metadata_cache import MetadataCache
+from streamkeep._cluster.metadata_cache import MetadataCache
 from streamkeep_broker.services.member_session import MemberSession
 from streamkeep_common import methods
 from streamkeep_common.authorization.quotas import REQUESTS, Buckets, Limit, find_limit

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect import Batch, Record, Source, Unavailable
 from streamkeep.connect.control.log import open_control
 from streamkeep.connect.settings.definition import parse_definition

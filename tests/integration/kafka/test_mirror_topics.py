@@ -7,8 +7,8 @@ import kafka
 import pytest
 
 from streamkeep import Admin, Client
+from streamkeep._cluster.connections import Purpose
 from streamkeep.admin.mirror_topics import alter_mirrors, create_mirror
-from streamkeep.connections import Purpose
 from streamkeep.testing import Cluster
 from streamkeep_common.methods import MIRROR_APPEND
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic

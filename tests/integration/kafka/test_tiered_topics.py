@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from streamkeep import Admin, Client, Producer
-from streamkeep.connections import Purpose
+from streamkeep._cluster.connections import Purpose
 from streamkeep.testing import Cluster
 from streamkeep_common.methods import DESCRIBE_UPLOADS, ENABLE_TIER
 from streamkeep_proto.v1.coordinator_pb2 import EnableTierRequest

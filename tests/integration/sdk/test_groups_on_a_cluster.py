@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from streamkeep import Admin, Client, Consumer, Producer, TopicPartition
+from streamkeep._cluster.routing import find_hosts
 from streamkeep.errors import UnknownMemberError
-from streamkeep.routing import find_hosts
 from streamkeep.testing import AsyncCluster, Cluster
 from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE
 from tests.support.waiting import until

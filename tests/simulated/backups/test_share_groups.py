@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from streamkeep._cluster.routing import group_host
 from streamkeep.admin.share_groups import alter_configs, describe_configs
 from streamkeep.backup import BackupError
 from streamkeep.backup.tiers import take_point
@@ -11,7 +12,6 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
-from streamkeep.routing import group_host
 from streamkeep_broker.groups.host import GroupShard
 from streamkeep_common.methods import ALTER_QUEUE
 from streamkeep_common.share_groups import share_queue_definition, share_queue_name

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from streamkeep import Admin, Consumer, Producer, TopicPartition
+from streamkeep._cluster.routing import find_hosts
 from streamkeep.errors import OffsetOutOfRangeError, UnknownGroupError
 from streamkeep.groups.session import MemberSession
-from streamkeep.routing import find_hosts
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.simulator.groups.story import few_offsets_partitions
 from tests.simulator.seed_run import until

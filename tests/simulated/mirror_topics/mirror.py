@@ -3,8 +3,8 @@
 import asyncio
 
 from streamkeep import Consumer, errors
+from streamkeep._cluster.connections import Purpose
 from streamkeep.admin.mirror_topics import alter_mirrors, create_mirror
-from streamkeep.connections import Purpose
 from streamkeep_common import methods
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.records.compacted import Stamp, compacted_frame

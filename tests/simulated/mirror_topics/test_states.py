@@ -5,8 +5,8 @@ import math
 import pytest
 
 from streamkeep import Producer, errors
+from streamkeep._cluster.routing import group_host
 from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings
-from streamkeep.routing import group_host
 from streamkeep_common import methods
 from streamkeep_common.records import Codec
 from streamkeep_common.records.frame import produced_values, records_crc

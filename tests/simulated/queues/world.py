@@ -4,7 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from streamkeep import Admin, Consumer, Producer, QueueConsumer
-from streamkeep.routing import find_hosts
+from streamkeep._cluster.routing import find_hosts
 from tests.simulator.groups.story import few_offsets_partitions
 from tests.simulator.simulation import run_simulation
 from tests.simulator.whole_cluster import WholeCluster

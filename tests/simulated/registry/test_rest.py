@@ -6,8 +6,8 @@ import json
 import pytest
 
 from streamkeep import Acl, Admin, Producer
-from streamkeep.coordinators import Target
-from streamkeep.schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
+from streamkeep._cluster.coordinators import Target
+from streamkeep._schema_formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
 from streamkeep_common import methods
 from streamkeep_proto.v1.authorization_pb2 import ListAclsRequest
 from streamkeep_services.registry import application

@@ -8,7 +8,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from streamkeep import TopicPartition
-from streamkeep.compacted import load
+from streamkeep._topics.compacted import load
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams import App, StateError

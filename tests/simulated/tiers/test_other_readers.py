@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from streamkeep import QueueConsumer
-from streamkeep.coordinators import Target
+from streamkeep._cluster.coordinators import Target
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep_common.methods import ENABLE_TIER

@@ -5,9 +5,9 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextma
 from dataclasses import replace
 from unittest.mock import patch
 
+from streamkeep._cluster.coordinators import Target
 from streamkeep.backup import Archive, create_backup, restore_backup
 from streamkeep.backup.tiers import describe_tier
-from streamkeep.coordinators import Target
 from streamkeep_common import methods, topics
 from streamkeep_common.errors import raise_if_error
 from streamkeep_coordinator.metadata import internal_topics

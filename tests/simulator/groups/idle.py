@@ -2,8 +2,8 @@
 
 import asyncio
 
+from streamkeep._cluster.routing import transaction_host
 from streamkeep.errors import UnknownGroupError
-from streamkeep.routing import transaction_host
 from streamkeep_common.methods import INIT_TRANSACTIONS
 from streamkeep_proto.v1.transactions_pb2 import InitTransactionsRequest
 from tests.simulator.faults import note

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from streamctl.commands.user import _password
-from streamkeep.references import read_file
+from streamkeep._program.references import read_file
 from streamkeep_common.security.credentials import read_secret
 
 

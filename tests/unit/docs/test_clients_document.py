@@ -10,9 +10,9 @@ from dataclasses import replace
 
 from crc32c import crc32c
 
+from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.consumer.fetcher import _RETRY as FETCH_RETRY
 from streamkeep.consumer.route import REPLICA_RETRY
-from streamkeep.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.producer.answers import Action, action_for
 from streamkeep.producer.options import MAX_IN_FLIGHT, ProducerOptions
 from streamkeep.producer.sender import _RETRY as PRODUCE_RETRY

@@ -2,7 +2,7 @@ import json
 
 import pytest
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 
 
 def avro(value, **references):

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ChildProcess
 from streamkeep_services.registry.checker import CheckerUnavailableError, InProcessChecker, ProcessChecker

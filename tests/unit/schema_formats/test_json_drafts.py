@@ -5,7 +5,7 @@ from itertools import product
 
 from jsonschema.validators import validator_for
 
-from streamkeep.schema_formats import Schema, problems
+from streamkeep._schema_formats import Schema, problems
 
 INTEGER = {"type": "integer"}
 DRAFT_4, DRAFT_7 = ({"$schema": f"http://json-schema.org/draft-0{each}/schema#"} for each in (4, 7))

@@ -2,7 +2,7 @@ import json
 
 import pytest
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 
 STRING, INTEGER, NUMBER = ({"type": each} for each in ("string", "integer", "number"))
 DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from streamkeep.schema_formats import (
+from streamkeep._schema_formats import (
     MAX_SCHEMA_BYTES,
     SCHEMA_TYPES,
     InvalidSchemaError,

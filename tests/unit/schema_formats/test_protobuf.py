@@ -4,7 +4,7 @@ import pytest
 from google.protobuf import descriptor_pb2, struct_pb2
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from streamkeep.schema_formats import InvalidSchemaError, Schema, parse, problems
+from streamkeep._schema_formats import InvalidSchemaError, Schema, parse, problems
 from streamkeep_proto.v1 import broker_pb2
 
 PROTO2 = r"""syntax = "proto2"; package a.b;

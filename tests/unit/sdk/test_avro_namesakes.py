@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from streamkeep.schema_formats import avro
-from streamkeep.schema_formats.model import Schema
+from streamkeep._schema_formats import avro
+from streamkeep._schema_formats.model import Schema
 from streamkeep.serializers.registry.avro import AvroFormat
 
 ORDER = {"type": "record", "name": "order.Created", "fields": [{"name": "p", "type": "int", "default": 0}]}

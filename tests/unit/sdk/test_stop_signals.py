@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from streamkeep.stop_signals import StopCause
+from streamkeep._program.stop_signals import StopCause
 from tests.support.own_signals import own_handler
 
 

@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from streamkeep import Admin, Client, Consumer, Producer, blocking, metadata_cache
+from streamkeep import Admin, Client, Consumer, Producer, blocking
+from streamkeep._cluster import metadata_cache
 from streamkeep.errors import (
     InvalidSettingError,
     TopicExistsError,

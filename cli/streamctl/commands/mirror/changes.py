@@ -83,7 +83,7 @@ class Change:
 
     def _describe(self, report: Report, *, dry_run: bool) -> None:
         from streamctl.formats.batch_text import moment
-        from streamkeep.companions import SCHEMAS_APART
+        from streamkeep.mirror.companions import SCHEMAS_APART
         from streamkeep_common.findings import Severity, merged
 
         if report.point_time_ms is not None:

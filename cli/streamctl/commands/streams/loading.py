@@ -54,7 +54,7 @@ async def stored_about(cluster: Cluster, name: str) -> About:
 
     Raises CommandError if the application has never run.
     """
-    from streamkeep.hidden_topics import may_be_hidden
+    from streamkeep._topics.hidden_topics import may_be_hidden
     from streamkeep.streams.runtime.registry import Registry
     from streamkeep_common.topics import about_topic, application_names
 

@@ -14,9 +14,9 @@ from streamctl.ui.interrupts import heeded_signals
 from streamctl.ui.output import is_colourful, note
 from streamctl.ui.progress import status_line
 from streamctl.ui.sdk_log import showing_sdk_warnings
+from streamkeep._program.stop_signals import handling_signals
 from streamkeep.errors import StoppedError
 from streamkeep.security import ClientSecurity
-from streamkeep.stop_signals import handling_signals
 from streamkeep.streams import App, Metrics, ProcessingError
 
 REPORT_S = 0.5

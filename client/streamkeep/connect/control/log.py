@@ -8,13 +8,13 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
+from streamkeep._topics.hidden_topics import may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
 from streamkeep.connect.control.state import Changes, ControlState
 from streamkeep.connect.control.topics import CONTROL_TOPIC, topic_exists
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.hidden_topics import may_be_hidden
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger

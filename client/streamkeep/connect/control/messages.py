@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect.control.log import open_control
 from streamkeep.connect.control.state import CopyRequest, Notice, subject_key
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote, unquote
 
-from streamkeep.client import Client
-from streamkeep.compacted import Loader, load
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader, load
 from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC
 from streamkeep.connect.errors import Refused
 from streamkeep.offsets import Isolation

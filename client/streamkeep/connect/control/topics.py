@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import TopicSpec
 from streamkeep_common.errors import TopicExistsError, UnknownGroupError, UnknownTopicError, raise_if_error

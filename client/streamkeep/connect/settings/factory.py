@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from streamkeep._program.user_functions import ASYNC_GENERATOR, PLAIN, kind_of
 from streamkeep.connect.connector import BaseSink, Connector, Source
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused
@@ -23,7 +24,6 @@ from streamkeep.connect.settings.secrets import (
     strings_in,
 )
 from streamkeep.connect.settings.transforms import BUILT_IN, Route, apply_transforms, load_transforms
-from streamkeep.user_functions import ASYNC_GENERATOR, PLAIN, kind_of
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)

@@ -13,10 +13,10 @@ from typing import Any
 from urllib.parse import quote, unquote
 from weakref import WeakSet
 
+from streamkeep._program.references import REFERENCE, check_kind, read_file, read_variable
 from streamkeep.connect.errors import Refused, Unavailable
 from streamkeep.connect.policy import Policy
 from streamkeep.connect.settings.quoting import quoted
-from streamkeep.references import REFERENCE, check_kind, read_file, read_variable
 
 HIDDEN = "[hidden]"
 

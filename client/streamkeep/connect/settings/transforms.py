@@ -14,6 +14,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 from msgspec import Raw
 
+from streamkeep._program.user_functions import GENERATOR, PLAIN, kind_of
 from streamkeep.connect.errors import Refused, Rejected
 from streamkeep.connect.policy import Policy
 from streamkeep.connect.records import DecodedRecord, Record
@@ -23,7 +24,6 @@ from streamkeep.connect.settings.schema import build, suggestion
 from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
-from streamkeep.user_functions import GENERATOR, PLAIN, kind_of
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
 Row: TypeAlias = dict[str, Raw]

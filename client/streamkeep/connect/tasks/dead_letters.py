@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from streamkeep._topics.dead_letters import TOPIC_SETTINGS, send_dead_letter
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.topics import ensure_topic
 from streamkeep.connect.errors import Refused
@@ -13,7 +14,6 @@ from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.transforms import Transform, apply_transforms
 from streamkeep.connect.tasks.progress import error_text
 from streamkeep.connect.tasks.runtime import may_blame_record
-from streamkeep.dead_letters import TOPIC_SETTINGS, send_dead_letter
 from streamkeep.producer.delivery import Delivery
 from streamkeep.producer.producer import Producer
 

@@ -6,7 +6,7 @@ what a sink has stored about them concerns other records.
 
 from __future__ import annotations
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect.records import Partition
 from streamkeep.offsets import epoch_end
 from streamkeep.topic_partition import TopicPartition

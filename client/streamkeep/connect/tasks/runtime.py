@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from weakref import WeakSet
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.messages import Messages
 from streamkeep.connect.control.offsets import OffsetStore

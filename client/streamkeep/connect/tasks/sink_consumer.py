@@ -12,7 +12,7 @@ from operator import attrgetter
 
 import msgspec
 
-from streamkeep.cluster_view import ClusterView
+from streamkeep._cluster.cluster_view import ClusterView
 from streamkeep.connect.connector import Batching
 from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of

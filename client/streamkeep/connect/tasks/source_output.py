@@ -7,13 +7,13 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from streamkeep._topics.dead_letters import UNSENDABLE
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Source
 from streamkeep.connect.control.topics import ensure_topic
 from streamkeep.connect.records import Record, TopicSpec
 from streamkeep.connect.tasks.dead_letters import FailedRecord
 from streamkeep.connect.tasks.runtime import Runtime
-from streamkeep.dead_letters import UNSENDABLE
 from streamkeep.producer.arguments import check_size, record_size
 from streamkeep.producer.producer import Producer
 from streamkeep_common.client_log import get_logger

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import NamedTuple
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.connect.control.log import ControlLog
 from streamkeep.connect.control.operations import live_workers, task_views
 from streamkeep.connect.errors import Refused, Unavailable

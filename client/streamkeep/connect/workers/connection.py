@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.security import ClientSecurity
 
 

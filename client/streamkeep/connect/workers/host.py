@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect.control.log import ControlLog
 from streamkeep.connect.control.state import Changes, Report, TaskId
 from streamkeep.connect.control.topics import CONTROL_TOPIC

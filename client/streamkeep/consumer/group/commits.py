@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.group.commit_progress import CommitProgress
 from streamkeep.consumer.group.uncommitted import Uncommitted

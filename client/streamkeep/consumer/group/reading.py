@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.group.commits import GroupCommits, Positions
 from streamkeep.consumer.group.holdings import Holdings, Kind, Notice

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import timedelta
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.options import GroupStart
 from streamkeep.consumer.partition_reader import BEGINNING
 from streamkeep.groups.membership import AssignedPartition

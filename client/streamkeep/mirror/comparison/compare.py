@@ -6,11 +6,10 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from streamkeep import companions
-from streamkeep.durability import durability_of, weakenings
-from streamkeep.mirror import codes, planning
+from streamkeep.mirror import codes, companions, planning
 from streamkeep.mirror.comparison.facts import Facts, Groups, group_offsets_in
 from streamkeep.mirror.comparison.stored import left_ahead, stored_findings
+from streamkeep.mirror.durability import durability_of, weakenings
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.points import first_offsets, left_out, partitions_of, voided_partitions
 from streamkeep.mirror.progress.state import LinkState

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from streamkeep.companions import Selection
+from streamkeep.mirror.companions import Selection
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.planning import TopicPlan
 from streamkeep.topic_partition import TopicPartition

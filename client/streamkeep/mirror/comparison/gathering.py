@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror.catalog import admin_of, groups_with_members, offsets_of
 from streamkeep.mirror.comparison.facts import Access, Facts, GroupOffsets, Groups
 from streamkeep.mirror.config import LinkConfig

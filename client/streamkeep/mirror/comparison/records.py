@@ -7,7 +7,7 @@ from contextlib import aclosing, closing
 from functools import partial
 from typing import Final
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import for_each, long_work_deadline, offsets_of
 from streamkeep.mirror.comparison.matching import Matcher

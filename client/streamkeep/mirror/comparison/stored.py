@@ -8,8 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from streamkeep import companions
-from streamkeep.mirror import codes
+from streamkeep.mirror import codes, companions
 from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.mirroring import MIRROR_STATES

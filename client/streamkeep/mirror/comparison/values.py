@@ -13,7 +13,7 @@ from contextlib import aclosing
 from itertools import repeat
 from operator import itemgetter
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror.catalog import STALL_S, offsets_of
 from streamkeep.mirror.logs.unmatched import Unmatched, UnmatchedKeys

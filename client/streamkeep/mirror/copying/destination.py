@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
 from streamkeep.mirror.catalog import Catalog
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.logs.appending import MirrorAppends

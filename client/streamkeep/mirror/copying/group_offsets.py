@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import NamedTuple
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import ask_hosts, group_host
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
-from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL

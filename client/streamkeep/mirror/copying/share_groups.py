@@ -9,8 +9,8 @@ from collections.abc import Iterable, Set
 from dataclasses import dataclass, field
 from operator import attrgetter
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.share_groups import alter_configs, describe_configs
-from streamkeep.client import Client
 from streamkeep.mirror.catalog import admin_of
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnsupportedFeatureError
 from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror.logs.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import from_proto

@@ -14,9 +14,9 @@ from contextlib import aclosing, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple, Self
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.logs.fetching import FrameFetcher

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.mirror import codes
 from streamkeep_common.authorization.exposure import new_readers
 from streamkeep_common.errors import AuthorizationFailedError

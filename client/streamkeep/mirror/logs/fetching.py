@@ -11,7 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror.logs.frames import Chunk, chunks_of
 from streamkeep.mirror.logs.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition

@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
-from streamkeep.client import Client
-from streamkeep.cluster_view import PartitionView
-from streamkeep.connections import Purpose
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.cluster_view import PartitionView
+from streamkeep._cluster.connections import Purpose
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.broker_streams import LeadershipChecks, StreamHandler, run_stream
 from streamkeep_common.errors import (

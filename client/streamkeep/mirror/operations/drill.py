@@ -12,7 +12,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, topics_of_link

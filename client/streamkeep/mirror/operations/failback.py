@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import (
     admin_of,

@@ -19,9 +19,8 @@ from functools import partial
 
 from google.protobuf.message import Message
 
-from streamkeep import companions
-from streamkeep.client import Client
-from streamkeep.mirror import codes
+from streamkeep._cluster.client import Client
+from streamkeep.mirror import codes, companions
 from streamkeep.mirror.catalog import admin_of, for_each, offsets_of, topics_of_link, with_retries
 from streamkeep.mirror.comparison.compare import compare, concerning, of_groups
 from streamkeep.mirror.comparison.facts import group_offsets_in

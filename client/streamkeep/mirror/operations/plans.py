@@ -8,8 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from streamkeep import companions
-from streamkeep.mirror import codes
+from streamkeep.mirror import codes, companions
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.progress.points import partitions_of, point_of_partition
 from streamkeep.mirror.progress.state import LinkState

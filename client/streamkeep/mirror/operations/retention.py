@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, offsets_of
 from streamkeep.mirror.planning import is_compacted, settings_in

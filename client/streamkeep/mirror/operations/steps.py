@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, Self
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.mirror_topics import alter_mirrors
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.logs.appending import Appender

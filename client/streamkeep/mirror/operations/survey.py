@@ -7,7 +7,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.comparison.compare import compare, concerning, lasting, left_behind

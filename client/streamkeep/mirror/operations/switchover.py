@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import aclosing, asynccontextmanager
 from typing import Final
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import describe_topics, offsets_of, topics_of_link
 from streamkeep.mirror.comparison.records import last_batch_differences

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.findings import listed

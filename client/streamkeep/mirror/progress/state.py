@@ -9,9 +9,9 @@ from itertools import zip_longest
 
 from google.protobuf.message import DecodeError, Message
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import fetch_offsets
 from streamkeep.mirror.config import STATE_PREFIX

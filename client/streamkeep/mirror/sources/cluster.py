@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence, Set
 
-from streamkeep.client import Client
-from streamkeep.companions import Selection
-from streamkeep.durability import durability_of
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import Asked, ask_leaders
 from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
+from streamkeep.mirror.companions import Selection
 from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
+from streamkeep.mirror.durability import durability_of
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.mirror.selections import Selections
 from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
-from streamkeep.routing import Asked, ask_leaders
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
 from streamkeep_common.holds import hold_of
 from streamkeep_common.image.access import Acl

@@ -7,8 +7,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from typing import NamedTuple, Protocol
 
-from streamkeep.companions import Selection
-from streamkeep.durability import Durability
+from streamkeep.mirror.companions import Selection
+from streamkeep.mirror.durability import Durability
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl

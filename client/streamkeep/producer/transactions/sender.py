@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 
-from streamkeep.cluster_view import TopicView
+from streamkeep._cluster.cluster_view import TopicView
 from streamkeep.producer.accumulator import PartitionQueue, TopicBuffer
 from streamkeep.producer.batch import Batch
 from streamkeep.producer.dispatch import Sent

@@ -10,9 +10,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.routing import Host, group_host, transaction_host
 from streamkeep.producer.options import ProducerOptions
-from streamkeep.routing import Host, group_host, transaction_host
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     ProducerFencedError,

@@ -16,6 +16,7 @@ from contextlib import closing, suppress
 from multiprocessing.connection import Connection
 from typing import Any, NamedTuple, TypeVar
 
+from streamkeep._program.stop_signals import handling_signals
 from streamkeep.producer.started import flush_all
 from streamkeep.queues.copies import JobCopy, RawJob
 from streamkeep.queues.hooks import Around, Initializer, surrounded, warn_of_shared_state
@@ -24,7 +25,6 @@ from streamkeep.queues.processes.messages import LENGTH, READY, UNPREPARED, Repo
 from streamkeep.queues.results import complete, deciding_error
 from streamkeep.queues.threads import Handler, HandlerThread
 from streamkeep.serializers import FetchesSchemas, SchemaRegistryError, Serializer
-from streamkeep.stop_signals import handling_signals
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any
 
-from streamkeep.schema_formats.avro.types import Type
+from streamkeep._schema_formats.avro.types import Type
 from streamkeep.serializers.registry.avro_unions import branch_name
 
 

@@ -12,9 +12,9 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Any, NoReturn
 
+from streamkeep._schema_formats.avro.resolution import reading_branch
+from streamkeep._schema_formats.avro.types import Field, Type, allows
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
-from streamkeep.schema_formats.avro.resolution import reading_branch
-from streamkeep.schema_formats.avro.types import Field, Type, allows
 from streamkeep.serializers.registry.avro_unions import marker
 from streamkeep.serializers.registry.avro_wire import is_mixed, logical_value
 

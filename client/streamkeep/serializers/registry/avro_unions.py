@@ -7,8 +7,8 @@ from functools import partial, reduce
 from itertools import product, starmap
 from typing import Any
 
+from streamkeep._schema_formats.avro.types import Type
 from streamkeep.datatypes.branches import Branch, in_branch, without_branch
-from streamkeep.schema_formats.avro.types import Type
 from streamkeep.serializers.registry.avro_wire import Codec, ForWriting, is_mixed
 from streamkeep_common.client_log import get_logger
 

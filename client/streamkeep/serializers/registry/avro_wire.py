@@ -15,8 +15,8 @@ import fastavro
 from fastavro.read import LOGICAL_READERS
 from fastavro.write import LOGICAL_WRITERS
 
+from streamkeep._schema_formats.avro.types import Type
 from streamkeep.datatypes.ticks import DAY_NS, Ticks, interval_of, interval_text, nanoseconds_in
-from streamkeep.schema_formats.avro.types import Type
 
 _TIMES = {
     "int-date": ("date", DAY_NS),

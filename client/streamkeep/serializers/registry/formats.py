@@ -17,7 +17,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
-from streamkeep.schema_formats import Schema
+from streamkeep._schema_formats import Schema
 from streamkeep.serializers import JSON, SchemaRegistryError
 from streamkeep.serializers.protobuf import ProtobufSerializer
 
@@ -53,7 +53,7 @@ class JsonFormat:
     def __init__(self, text: str, imports: Mapping[str, str], *, is_new: bool = False) -> None:
         from referencing.exceptions import Unresolvable
 
-        from streamkeep.schema_formats.json_schema.validation import Validator
+        from streamkeep._schema_formats.json_schema.validation import Validator
 
         self._validator = Validator(Schema("JSON", text, tuple(imports.items()), is_new))
         self._unresolvable = Unresolvable

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
+from streamkeep._schema_formats.avro.resolution import reading_branch
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
-from streamkeep.schema_formats.avro.resolution import reading_branch
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.client import NotRegisteredError, Place, RegistryClient, Version
 from streamkeep.serializers.registry.formats import DescriptorFormat

@@ -10,7 +10,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from streamkeep.schema_formats.avro.parsing import load_json
+from streamkeep._schema_formats.avro.parsing import load_json
 from streamkeep.serializers.registry.avro_json import AvroJson
 from streamkeep.serializers.registry.client import NotRegisteredError, Schema
 from streamkeep.serializers.registry.formats import DescriptorFormat, JsonFormat

@@ -12,10 +12,10 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
+from streamkeep._schema_formats.protobuf.comparison import compare_messages
 from streamkeep.datatypes.declarations import ColumnType, struct_type
 from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
-from streamkeep.schema_formats.protobuf.comparison import compare_messages
 
 
 def later_json(old: Message, later: Any) -> Any:

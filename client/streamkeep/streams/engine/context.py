@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from streamkeep.dead_letters import TRUNCATED
+from streamkeep._topics.dead_letters import TRUNCATED
 from streamkeep.producer.arguments import record_size
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type

@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.streams.codecs import Codec, codec_of, msgpack_codec
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
@@ -28,7 +29,6 @@ from streamkeep.streams.engine.joins import Join
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
-from streamkeep.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 
 _LENGTH_BYTES = 4
 

@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
+from streamkeep._program.user_functions import GENERATOR, check_function
 from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.column_types import with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Headers, columns_of
@@ -19,7 +20,6 @@ from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
-from streamkeep.user_functions import GENERATOR, check_function
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
 

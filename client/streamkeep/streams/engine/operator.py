@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from streamkeep._program.user_functions import NEEDS_AWAIT, unrun_error
 from streamkeep.producer.arguments import record_size
 from streamkeep.streams.codecs import Codec, skipping_none
 from streamkeep.streams.engine.column_types import with_kept_types, with_typed_fields
@@ -17,7 +18,6 @@ from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.exact import UnstorableValueError
 from streamkeep.topic_partition import TopicPartition
-from streamkeep.user_functions import NEEDS_AWAIT, unrun_error
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.records import FRAME_HEADER_BYTES
 

@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from streamkeep._program.user_functions import NEEDS_AWAIT, unrun_error
 from streamkeep.streams.codecs import check_storable, state_codec
 from streamkeep.streams.engine.columns import Columns, columns_of
 from streamkeep.streams.engine.context import Context
@@ -23,7 +24,6 @@ from streamkeep.streams.exact import UnstorableValueError, identical
 from streamkeep.streams.process import Process
 from streamkeep.streams.shapes import is_record
 from streamkeep.streams.times import END_OF_TIME
-from streamkeep.user_functions import NEEDS_AWAIT, unrun_error
 
 S = TypeVar("S")
 

@@ -12,6 +12,7 @@ from math import inf, isfinite
 from types import CoroutineType, GenericAlias
 from typing import Any, get_origin
 
+from streamkeep._program.user_functions import UNRUN, check_function, unrun_error
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import check_storable, json_codec
 from streamkeep.streams.engine.columns import Columns, picker
@@ -21,7 +22,6 @@ from streamkeep.streams.exact import UnstorableValueError
 from streamkeep.streams.json_types import widened, without_numpy
 from streamkeep.streams.options import Options
 from streamkeep.streams.windows import WindowSpec
-from streamkeep.user_functions import UNRUN, check_function, unrun_error
 
 Fail = Callable[[Columns, int, Exception], None]
 

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
@@ -17,7 +18,6 @@ from streamkeep.streams.engine.decimal_types import with_decimal_types
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.json_types import is_model
-from streamkeep.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.topology.layout import Layout
 from streamkeep_common.errors import UnknownTopicError

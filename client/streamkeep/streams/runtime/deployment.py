@@ -7,11 +7,11 @@ from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import load
+from streamkeep._topics.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
+from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.compacted import load
-from streamkeep.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
-from streamkeep.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.key_checks import key_offset
 from streamkeep.streams.engine.step import STATEFUL, Role, Step

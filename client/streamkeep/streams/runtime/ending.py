@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends

@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from streamkeep.client import Client
-from streamkeep.compacted import Loader
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.state.latest import LatestRows

@@ -5,7 +5,7 @@ The process that is asked for such a key is not the one that has it, and may nev
 
 from __future__ import annotations
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.streams.codecs import key_codec
 from streamkeep.streams.engine.step import QUERIED
 from streamkeep.streams.runtime.deployment import Deployment

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from streamkeep.client import Client
-from streamkeep.compacted import load
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import load
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.errors import StateError

@@ -8,10 +8,10 @@ from contextlib import suppress
 
 import msgspec
 
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import load
+from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
-from streamkeep.compacted import load
-from streamkeep.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.topology.about import VERSION, About

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.step import Role

@@ -9,8 +9,8 @@ from contextlib import ExitStack, closing
 from threading import Event
 from typing import Any
 
-from streamkeep.client import Client
-from streamkeep.stop_signals import handling_stop_signals
+from streamkeep._cluster.client import Client
+from streamkeep._program.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.metrics import Metrics

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from typing import NamedTuple
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends

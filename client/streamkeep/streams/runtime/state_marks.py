@@ -15,8 +15,8 @@ from zlib import crc32
 
 import msgspec
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.task import TaskSpec

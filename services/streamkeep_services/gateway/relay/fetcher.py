@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from itertools import chain
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.metrics import ConsumerCounts
 from streamkeep.consumer.options import ConsumerOptions

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.options import MAX_PROCESSING_MS, GroupStart
 from streamkeep.groups.offsets import CommittedOffset

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.tasks import AutoResetEvent

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import groupby
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.consumer.options import MAX_PROCESSING_MS
 from streamkeep.consumer.records import ConsumedBatch

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.producer.delivery import Deliveries, Delivery, may_be_stored, positions_of
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Literal
 
-from streamkeep.client import Client
-from streamkeep.cluster_view import TopicView
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.cluster_view import TopicView
 from streamkeep.consumer.partition_reader import UNKNOWN, PartitionReader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.offsets import list_offsets

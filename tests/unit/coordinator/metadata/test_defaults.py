@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from streamkeep._topics.dead_letters import TOPIC_SETTINGS as DEAD_LETTERS
 from streamkeep.admin.settings import carried_settings, overrides_in
-from streamkeep.dead_letters import TOPIC_SETTINGS as DEAD_LETTERS
 from streamkeep.streams.options import internal_topic
 from streamkeep_common import errors
 from streamkeep_common.image import SnapshotBuilder, apply, difference, to_records

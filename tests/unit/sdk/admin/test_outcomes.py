@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from streamkeep import TopicPartition
+from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
+from streamkeep._cluster.routing import ITEMS_PER_REQUEST
 from streamkeep.admin.outcomes import Answers, Outcomes, by_partition
 from streamkeep.errors import NoQuorumError, TopicExistsError, UnknownPartitionError, UnknownTopicError
-from streamkeep.metadata_cache import TOPICS_AT_A_TIME
-from streamkeep.routing import ITEMS_PER_REQUEST
 from streamkeep_common.errors import to_proto
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST
 from streamkeep_proto.v1.coordinator_pb2 import ElectionOutcome, NewTopic, PartitionInfo, TopicOutcome

@@ -9,11 +9,11 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Client, Consumer, Producer
-from streamkeep.client import parse_bootstrap
+from streamkeep._cluster.client import parse_bootstrap
+from streamkeep._cluster.coordinators import Target
+from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.consumer.starts import Start
-from streamkeep.coordinators import Target
 from streamkeep.errors import ClosedError, NotACoordinatorError, TimedOutError, UnavailableError
-from streamkeep.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep_common.methods import GET_METADATA
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 from tests.unit.sdk.world import World, in_world

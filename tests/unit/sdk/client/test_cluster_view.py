@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from streamkeep.cluster_view import NO_ADDRESS, ClusterView
+from streamkeep._cluster.cluster_view import NO_ADDRESS, ClusterView
 from streamkeep_common.errors import UnknownTopicError, to_proto
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, GetMetadataResponse, PartitionInfo, TopicInfo
 from streamkeep_proto.v1.errors_pb2 import LeaderHint

@@ -8,8 +8,8 @@ from contextlib import aclosing
 from itertools import islice
 from typing import TypeVar
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.client import Client
 from streamkeep.connect import Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.engine import rejecting_bad_rows, translated_errors
 from streamkeep.connect.connectors.sql.fitting import fitted

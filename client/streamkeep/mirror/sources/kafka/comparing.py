@@ -10,7 +10,7 @@ from contextlib import aclosing, closing, suppress
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.sources.kafka.admin import TIMEOUT_S, KafkaAdmin, error_of

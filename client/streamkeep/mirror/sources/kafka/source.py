@@ -7,10 +7,10 @@ from collections.abc import Callable, Collection, Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from streamkeep.client import Client
-from streamkeep.companions import Selection
-from streamkeep.durability import Durability
+from streamkeep._cluster.client import Client
+from streamkeep.mirror.companions import Selection
 from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.durability import Durability
 from streamkeep.mirror.sources.kafka.admin import KafkaAdmin
 from streamkeep.mirror.sources.kafka.comparing import Comparer
 from streamkeep.mirror.sources.kafka.converting import EPOCH, settings_of

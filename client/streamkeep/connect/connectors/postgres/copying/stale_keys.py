@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager, closing
 from dataclasses import replace
 
-from streamkeep.client import Client
+from streamkeep._cluster.client import Client
 from streamkeep.connect import Context, Record
 from streamkeep.connect.connectors.postgres.copying.kept_rows import Fate, KeptRows
 from streamkeep.connect.connectors.postgres.copying.snapshot import Snapshot

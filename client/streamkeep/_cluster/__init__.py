@@ -1,0 +1,1 @@
+"""How a client reaches a cluster: its connections, the coordinators, cached metadata and routing."""

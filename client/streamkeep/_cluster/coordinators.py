@@ -1,0 +1,291 @@
+"""Sends requests to coordinators: reads to any of them, changes to the active one.
+
+The first coordinator that responds determines the client's cluster, and coordinators of other clusters are
+rejected from then on. Before the client uses an address that the cluster has not listed, it sends a metadata
+request there to check the cluster id and to discover the other coordinators.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Mapping, Sequence
+from enum import Enum, auto
+from typing import NamedTuple, TypeVar
+
+from google.protobuf.message import Message
+
+from streamkeep._cluster.connections import Connections, Purpose
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.coordinators import CoordinatorAddresses, Search, Verdict
+from streamkeep_common.errors import (
+    ClusterMismatchError,
+    NoQuorumError,
+    NotACoordinatorError,
+    NotActiveError,
+    NotInitializedError,
+    RemovedError,
+    ShuttingDownError,
+    StreamkeepError,
+    TimedOutError,
+    UnavailableError,
+    from_rpc,
+)
+from streamkeep_common.methods import GET_METADATA
+from streamkeep_common.retry import RetryPolicy
+from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.network import RpcError, Status, UnaryMethod
+from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, GetMetadataResponse
+
+_logger = get_logger("streamkeep.coordinators")
+
+Q = TypeVar("Q", bound=Message)
+R = TypeVar("R", bound=Message)
+
+PACE = RetryPolicy(first_wait_ms=50, max_wait_ms=200)
+"""The backoff after every coordinator has been tried without success. It is short so that a new active
+coordinator is found quickly.
+"""
+
+_LATER = (
+    NoQuorumError,
+    NotInitializedError,
+    NotActiveError,
+    ShuttingDownError,
+    UnavailableError,
+    TimedOutError,
+)
+"""Errors after which another coordinator, or the same one later, may succeed. If the coordinators fail with
+different errors, the user is shown the one that comes first here.
+"""
+_NO_LISTENER = {"Connection refused": "connection refused", "Domain name not found": "no such host"}
+"""The text to show users for each network error that means that no server is listening."""
+_SILENT = "before receiving SETTINGS"
+_NOT_GRPC = "Failed parsing HTTP/2"
+"""The text in gRPC's error for a peer that accepts the connection but does not speak gRPC."""
+_CLOSED = ("Socket closed", "Connection reset by peer")
+"""The texts in gRPC's error for a peer that hangs up, as a Kafka listener does on seeing HTTP/2."""
+_WRONG_PORT = (
+    "If that is the port for Kafka's clients, give a coordinator's address instead, such as localhost:7101"
+)
+_ELSEWHERE = (RemovedError, ClusterMismatchError, NotACoordinatorError)
+"""Errors that concern only the process that was asked, so another coordinator may still succeed. An
+insufficient feature level is not among them, because it applies to the whole cluster.
+"""
+
+
+class Target(Enum):
+    """Which coordinators may serve a request: any of them, or only the active one."""
+
+    ANY = auto()
+    """Any coordinator, starting with the one that responded last."""
+    ACTIVE = auto()
+    """The active coordinator; the others redirect to it. If it fails or goes silent, the request is
+    retried on its successor, so it may be executed twice."""
+    ANY_OR_UNJOINED = auto()
+    """Any coordinator, starting with the active one, including those that have not joined a cluster yet."""
+
+
+class Version(NamedTuple):
+    """Says how recent a metadata response is. Versions compare by cluster epoch first, because a forced
+    recovery of the quorum raises that epoch and may move the metadata log index backwards.
+    """
+
+    cluster_epoch: int
+    metadata_index: int
+
+
+class Coordinators:
+    """Sends requests to the coordinators of one cluster. `cluster_id` is empty until one of them has
+    responded.
+
+    `no_listener_timeout_s` is how long to keep trying while nothing listens at any of the addresses, counted
+    from the first request. It is unlimited by default, because a program may start before its cluster. It no
+    longer applies once a coordinator has responded.
+    """
+
+    def __init__(
+        self, bootstrap: Sequence[str], connections: Connections, clock: Clock, rng: random.Random
+    ) -> None:
+        self.bootstrap = tuple(bootstrap)
+        self.cluster_id = ""
+        self.no_listener_timeout_s = float("inf")
+        self._first_asked_s: float | None = None
+        self._addresses = CoordinatorAddresses(bootstrap)
+        self._newest = Version(0, 0)
+        self._trusted: frozenset[str] = frozenset()
+        self._connections = connections
+        self._clock = clock
+        self._rng = rng
+        self._failures: Mapping[str, StreamkeepError] = {}
+
+    @property
+    def last_failure(self) -> StreamkeepError | None:
+        """A summary of the failed attempts of the latest request to the coordinators. None if that request
+        has succeeded, or if none of its attempts has failed so far.
+        """
+        return self._summarize(self._failures) if self._failures else None
+
+    async def ask(
+        self,
+        target: Target,
+        method: UnaryMethod[Q, R],
+        request: Q,
+        *,
+        timeout_s: float,
+        check: Callable[[R], None] = lambda _: None,
+        is_fallback: Callable[[R], bool] = lambda _: False,
+    ) -> R:
+        """Try the coordinators in turn for up to `timeout_s`, and return the first usable response.
+
+        `check` may reject a response by raising. A response for which `is_fallback` is true is returned only
+        if there is no better one. An error that every coordinator would return is raised immediately. On
+        timeout, the call raises an error that sums up the failed attempts and names the addresses, usually
+        NoQuorumError, UnavailableError or TimedOutError.
+        """
+
+        async def ask(address: str) -> R:
+            if target is not Target.ANY_OR_UNJOINED:
+                await self._introduce(address, method, timeout_s)
+            return await self.ask_one(address, method, request, timeout_s=timeout_s, check=check)
+
+        if self._first_asked_s is None:
+            self._connections.loop.check()  # This loads gRPC, which must not use up the timeout.
+            self._first_asked_s = self._clock.monotonic()
+        search = Search(
+            self._addresses,
+            ask,
+            judge=self._judge,
+            active_first=target is not Target.ANY,
+            clock=self._clock,
+            rng=self._rng,
+            pace=PACE,
+            is_fallback=is_fallback,
+        )
+        return await self._run(search, timeout_s)
+
+    async def _run(self, search: Search[R], timeout_s: float) -> R:
+        """Run a search for a coordinator that answers, and keep its failures for `last_failure`."""
+        self._failures = search.failures
+        try:
+            answer = await search.run(timeout_s=timeout_s)
+        except (TimeoutError, UnavailableError):
+            raise self._summarize(search.failures) from None
+        self._failures = {}
+        return answer
+
+    async def ask_one(
+        self,
+        address: str,
+        method: UnaryMethod[Q, R],
+        request: Q,
+        *,
+        timeout_s: float,
+        check: Callable[[R], None] = lambda _: None,
+    ) -> R:
+        """Send the request to one coordinator, without retries."""
+        channel = self._connections.channel(address, Purpose.CONTROL)
+        try:
+            response = await channel.call(method, request, timeout_s=timeout_s)
+        except RpcError as error:
+            if error.status is Status.UNIMPLEMENTED:
+                raise NotACoordinatorError(
+                    f"{address} is not a coordinator, or runs an older release"
+                ) from None
+            _logger.debug("%s: %s", address, error)
+            raise from_rpc(error) from None
+        if isinstance(response, GetMetadataResponse):
+            self._learn_members(address, response)
+        check(response)
+        return response
+
+    # --- classifying failures ---
+
+    def _judge(self, error: StreamkeepError) -> Verdict:
+        if isinstance(error, _LATER):
+            return Verdict.ELSEWHERE if _no_listener(error) and self._waited_long_enough() else Verdict.LATER
+        return Verdict.ELSEWHERE if isinstance(error, _ELSEWHERE) else Verdict.FINAL
+
+    def _waited_long_enough(self) -> bool:
+        """Return whether `no_listener_timeout_s` has passed without any response from the cluster."""
+        began_s = self._first_asked_s
+        assert began_s is not None
+        return not self.cluster_id and self._clock.monotonic() - began_s >= self.no_listener_timeout_s
+
+    def _summarize(self, failures: Mapping[str, StreamkeepError]) -> StreamkeepError:
+        """Summarize the failures of all coordinators as the one error that is most useful to the user."""
+        if failures and all(map(_no_listener, failures.values())):
+            # gRPC reports only its last failure, which for `localhost` may be that of the IPv6 address.
+            hint = f". {_WRONG_PORT}" if any(each.endswith(":9092") for each in failures) else ""
+            return UnavailableError(f"no coordinator answers at {self._describe_unreachable(failures)}{hint}")
+        tried = ", ".join(failures or self._addresses.known)
+        for kind in (*_LATER, *_ELSEWHERE):
+            of_kind = (error for error in failures.values() if isinstance(error, kind))
+            chosen = next((error for error in of_kind if _SILENT not in error.message), None)
+            if isinstance(chosen, NotActiveError):
+                return NoQuorumError(f"none of the coordinators at {tried} is active")
+            if chosen is not None and not self.cluster_id and any(each in chosen.message for each in _CLOSED):
+                return type(chosen)(
+                    f"no coordinator at {tried} could answer: {chosen.message}. {_WRONG_PORT}"
+                )
+            if chosen is not None and not isinstance(chosen, TimedOutError):
+                return type(chosen)(f"no coordinator at {tried} could answer: {_short_reason(chosen)}")
+        return TimedOutError(f"no coordinator at {tried} answered in time")
+
+    def _describe_unreachable(self, failures: Mapping[str, StreamkeepError]) -> str:
+        """Format the addresses where nothing listens, grouped by reason: `a:1, b:2 (connection refused)`."""
+        by_reason: dict[str, list[str]] = {}
+        for address in (each for each in dict.fromkeys((*self.bootstrap, *failures)) if each in failures):
+            by_reason.setdefault(_no_listener(failures[address]), []).append(address)
+        return ", ".join(f"{', '.join(addresses)} ({reason})" for reason, addresses in by_reason.items())
+
+    # --- cluster identity ---
+
+    async def _introduce(self, address: str, method: UnaryMethod[Q, R], timeout_s: float) -> None:
+        """Verify that an unfamiliar address belongs to this cluster before calling `method` there, by
+        requesting its metadata. Addresses that the cluster has listed are not checked.
+        """
+        if address not in self._trusted and method.path != GET_METADATA.path:
+            await self.ask_one(address, GET_METADATA, GetMetadataRequest(), timeout_s=timeout_s)
+
+    def _learn_members(self, address: str, response: GetMetadataResponse) -> None:
+        """Learn the coordinators' addresses from a metadata response.
+
+        Raises NotInitializedError if the sender has not joined a cluster, and ClusterMismatchError if it
+        belongs to another cluster or has an outdated cluster epoch.
+        """
+        if not response.cluster_id:
+            raise NotInitializedError(f"the coordinator at {address} belongs to no cluster yet")
+        if self.cluster_id not in ("", response.cluster_id):
+            raise ClusterMismatchError(
+                f"the coordinator at {address} belongs to cluster {response.cluster_id}, "
+                f"and this client to {self.cluster_id}"
+            )
+        version = Version(response.cluster_epoch or self._newest.cluster_epoch, response.metadata_index)
+        if version.cluster_epoch < self._newest.cluster_epoch:
+            raise ClusterMismatchError(
+                f"the coordinator at {address} is out of date: it is at cluster epoch "
+                f"{version.cluster_epoch}, but the cluster was recovered by force and is at epoch "
+                f"{self._newest.cluster_epoch}; stop using that coordinator"
+            )
+        self.cluster_id = response.cluster_id
+        members = [coordinator.address for coordinator in response.coordinators]
+        self._trusted |= {address, *members}
+        if version >= self._newest:
+            self._newest = version
+            self._addresses.learn(members)
+            active = [coordinator.address for coordinator in response.coordinators if coordinator.active]
+            if active and not response.stale:
+                self._addresses.active = active[0]
+
+
+def _no_listener(error: StreamkeepError) -> str:
+    """If the error means that nothing listens at the address, return the reason, such as "connection
+    refused". Otherwise return "".
+    """
+    return next((ours for theirs, ours in _NO_LISTENER.items() if theirs in error.message), "")
+
+
+def _short_reason(error: StreamkeepError) -> str:
+    if _NOT_GRPC in error.message:
+        return "the server there does not speak gRPC"
+    return _no_listener(error) or error.message

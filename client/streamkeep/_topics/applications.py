@@ -1,0 +1,152 @@
+"""Finds the Streams applications and connectors of a cluster or a backup, and the topics that they use.
+
+It reads what they store as plain JSON, so that an admin client imports neither Streams nor Connect.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import load
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.admin.settings import overrides_in
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.progress import ProgressDeadline
+from streamkeep_common.topics import (
+    DIVERGED_SUFFIX,
+    SCHEMAS_TOPIC,
+    about_topic,
+    application_names,
+    is_streams_topic,
+    offsets_topic,
+)
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+
+CONNECT_TOPIC: Final = "__connect"
+CONNECT_OFFSETS_TOPIC: Final = "__connect_offsets"
+
+Rows = Mapping[bytes, bytes]
+Read = Callable[[str], Awaitable[Rows]]
+"""Returns the latest value of each key of a compacted topic with one partition, as far as it can."""
+
+_logger = get_logger("streamkeep.applications")
+
+
+class Application(NamedTuple):
+    """A Streams application. Its consumer group has its name."""
+
+    name: str
+    inputs: frozenset[str]
+    outputs: frozenset[str]
+    state: frozenset[str]
+    """Its own topics, which belong together with its offsets."""
+
+    @property
+    def topics(self) -> frozenset[str]:
+        return self.inputs | self.outputs | self.state
+
+
+class Connector(NamedTuple):
+    """A connector. Only a sink has `topics` or a `pattern`; which topics a source writes is not recorded."""
+
+    name: str
+    plugin: str
+    topics: frozenset[str]
+    pattern: str
+    dead_letters: str
+
+    @property
+    def is_sink(self) -> bool:
+        return bool(self.topics or self.pattern)
+
+    def reads(self, topic: str) -> bool:
+        try:
+            return topic in self.topics or bool(self.pattern and re.fullmatch(self.pattern, topic))
+        except re.error:
+            return False
+
+
+async def find_applications(topics: Collection[str], read: Read) -> list[Application]:
+    """Return the applications that have a description among `topics`. One whose description cannot be read
+    is known only by the names of its own topics.
+    """
+    found = []
+    for name in application_names(topics):
+        about = _object((await read(about_topic(name))).get(b"topology"))
+        if "internal" not in about and offsets_topic(name) not in topics:
+            continue
+        named = [each for each in topics if is_streams_topic(each, [name])]
+        state = _texts(about.get("internal", named)) | {about_topic(name), offsets_topic(name)}
+        outputs = _texts(about.get("sinks")) | _texts([about.get("dead_letters")])
+        found.append(Application(name, _texts(about.get("sources")), outputs, state))
+    return found
+
+
+async def find_connectors(topics: Collection[str], read: Read) -> list[Connector]:
+    return list(_connectors(await read(CONNECT_TOPIC))) if CONNECT_TOPIC in topics else []
+
+
+async def read_from(client: Client, topic: str) -> Rows:
+    """A `Read` for a cluster. A topic that cannot be read now, or by this user, counts as empty."""
+    deadline = ProgressDeadline(client.request_timeout_s, client.clock)
+    try:
+        async with deadline.enforced():
+            return await load(client, TopicPartition(topic, 0), wait=False, on_batch=deadline.advance)
+    except (StreamkeepError, TimeoutError) as error:
+        _logger.warning("cannot tell which topics %s names: %s", topic, str(error) or "it timed out")
+        return {}
+
+
+async def untiered_own_topics(client: Client, admin: ClusterAdmin) -> list[str]:
+    """Return the untiered topics of the registry, Streams, Connect, queues and links with no `tier` set."""
+    topics = {it.name: it for it in await admin.describe_topics() if it.mirror.state not in MIRROR_STATES}
+    wanted = {name for name, each in topics.items() if not each.internal and _is_left_off(each)}
+    if not wanted:
+        return []
+    own, read = {SCHEMAS_TOPIC, CONNECT_TOPIC, CONNECT_OFFSETS_TOPIC}, partial(read_from, client)
+    own.update(each for each in topics if each.endswith(DIVERGED_SUFFIX))
+    own.update(*(each.state | each.outputs for each in await find_applications(topics, read)))
+    own.update(each.dead_letters for each in await find_connectors(topics, read))
+    for queue in await admin.list_queues():
+        try:
+            own.add((await admin.describe_queue(queue)).definition.dead_letters)
+        except UnknownGroupError:  # it has just been deleted
+            continue
+    return sorted(own & wanted)
+
+
+def _is_left_off(topic: TopicInfo) -> bool:
+    is_on = any((each.name, each.value) == ("tier", "on") for each in topic.settings)
+    return not is_on and "tier" not in overrides_in(topic)
+
+
+def _connectors(rows: Rows) -> Iterator[Connector]:
+    for key, value in sorted(rows.items()):
+        entry = _object(value) if key.startswith(b"connector/") else {}
+        if isinstance(definition := entry.get("definition"), dict) and entry.get("wanted") != "deleting":
+            texts = (
+                str(definition.get(each, ""))
+                for each in ("name", "connector", "topic_pattern", "dead_letters")
+            )
+            name, plugin, pattern, dead_letters = texts
+            yield Connector(name, plugin, _texts(definition.get("topics")), pattern, dead_letters)
+
+
+def _object(data: bytes | None) -> dict[str, Any]:
+    try:
+        value = json.loads(data or b"{}")
+    except (ValueError, RecursionError):  # another program uses a topic of this name
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def _texts(values: object) -> frozenset[str]:
+    return frozenset(it for it in (values if isinstance(values, list | dict) else ()) if isinstance(it, str))

@@ -1,0 +1,66 @@
+"""Says which topics belong together, for links, backups and restores alike. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence, Set
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from streamkeep_common.findings import Finding, Kind, Severity
+from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint
+
+if TYPE_CHECKING:
+    from streamkeep._topics.applications import Application
+
+SCHEMAS_APART: Final = Kind(
+    "schemas-apart",
+    Severity.WARNING,
+    "the registry's topic {topic} is left out: if the records have schema ids, another registry decodes them "
+    "with the wrong schemas, or not at all",
+)
+DEAD_LETTERS_APART: Final = Kind(
+    "dead-letters-apart",
+    Severity.WARNING,
+    "the dead letters in {topics} do not move with their queues {groups}; if they are brought together "
+    "later, handled letters may count as dead again, and a redrive repeats those jobs",
+)
+APPLICATION_DIVIDED: Final = Kind(
+    "application-divided",
+    Severity.WARNING,
+    "only a part of the Streams application {group} is included, without {topics}: it may repeat or lack "
+    "results, and if its offsets and its state no longer belong together, it stops and says how to go on",
+)
+KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, APPLICATION_DIVIDED)
+
+
+class Selection(NamedTuple):
+    """The topics that an operation takes, those that it leaves out, and the applications that use either.
+
+    `others` has the registry's topic only if that may have schemas which the target lacks.
+    """
+
+    topics: Set[str] = frozenset()
+    others: Set[str] = frozenset()
+    applications: Sequence[Application] = ()
+    renamed: Set[str] = frozenset()
+    """Topics whose records are taken under another name, and so without their queues and applications."""
+
+
+def missing_companions(selection: Selection, groups: Iterable[GroupPoint]) -> Iterator[Finding]:
+    """Yield a warning wherever the selection parts records from their schemas, a queue from its dead letters,
+    or an application from one of its topics. `groups` are the groups and queues of a restore point.
+    """
+    topics, others = selection.topics, selection.others
+    if (topics or selection.renamed) and SCHEMAS_TOPIC in others:
+        yield SCHEMAS_APART(topic=SCHEMAS_TOPIC)
+    moving = set()
+    for group in groups:
+        if moves := any(each.topic in topics for each in group.topics):
+            moving.add(group.group)
+        letters = group.queue.dead_letters
+        has_letters = group.queue_state.dead_letters_id or letters in topics or letters in others
+        if has_letters and moves != (letters in topics):
+            yield DEAD_LETTERS_APART(topic=letters, group=group.group)
+    for each in selection.applications:
+        if each.name in moving or not each.topics.isdisjoint(topics):
+            yield from (APPLICATION_DIVIDED(group=each.name, topic=it) for it in sorted(each.topics & others))
