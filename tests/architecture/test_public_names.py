@@ -11,6 +11,7 @@ import pytest
 
 import streamkeep
 from streamkeep_common.errors import StreamkeepError
+from tests.support.source import modules
 
 PACKAGES = [
     "streamkeep",
@@ -88,3 +89,9 @@ def test_admin_and_its_base_keep_their_released_paths() -> None:
     assert module.Admin is module.ClusterAdmin
     assert issubclass(streamkeep.Admin, module.Admin)
     assert importlib.import_module("streamkeep.mirror_admin").Admin is streamkeep.Admin
+
+
+def test_no_logger_is_named_after_a_private_folder_or_the_services() -> None:
+    """Programs and `streamctl` configure the loggers below `streamkeep` by their released names."""
+    hidden = [each for each in modules() if each.name.startswith(("client/streamkeep/_", "services/"))]
+    assert [each.name for each in hidden if "ogger(__name__)" in each.text] == []

@@ -54,6 +54,7 @@ FROM_RELEASE = (
 OWN_VARIABLES = ("MAKEFLAGS", "ONLY", "RELEASE", "CHECKOUT")
 """The release's tests would take these for their own."""
 PRODUCT = ("protos", "common", "client", "services", "coordinator", "broker", "cli", "deploy", "scripts")
+PLUGINS = ("moved_plugin", "outcomes_plugin")
 
 
 def current_waivers():
@@ -68,16 +69,19 @@ def lay_out(folder, checkout):
     """Put the release's tests, guides, examples and protos beside the product, whose files some read."""
     ignore = shutil.ignore_patterns("__pycache__", "*.proto")
     for name in PRODUCT:
-        shutil.copytree(checkout / name, folder / name, ignore=ignore)
+        if (checkout / name).exists():  # An earlier checkout has no services.
+            shutil.copytree(checkout / name, folder / name, ignore=ignore)
     unpack(RELEASE, folder, *FROM_RELEASE)
     for name in (".servers", ".jars"):
         if (ROOT / name).exists():
             (folder / name).symlink_to(ROOT / name)
-    shutil.copy(HERE / "outcomes_plugin.py", folder)
 
 
 def run_tests(python, folder, selection, workers):
-    command = [python, "-m", "pytest", "-q", "-p", "outcomes_plugin", "--continue-on-collection-errors"]
+    command = [python, "-m", "pytest", "-q", "--continue-on-collection-errors"]
+    for plugin in PLUGINS:
+        shutil.copy(HERE / f"{plugin}.py", folder)
+        command += ["-p", plugin]
     command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
     variables = {name: value for name, value in os.environ.items() if name not in OWN_VARIABLES}
     code = subprocess.run(command, cwd=folder, env=variables, check=False).returncode
@@ -100,6 +104,7 @@ def main():
         raise SystemExit(f"{HERE / 'waivers.toml'}: {error}") from None
     with tempfile.TemporaryDirectory(prefix="released-") as name:
         folder = Path(name)
+        folder.chmod(0o755)  # Under root, PostgreSQL runs as another user, and may be installed in here.
         lay_out(folder, checkout)
         if any(is_within(each, ["tests/connectors"]) for each in selection):
             subprocess.run([folder / "tests/connectors/servers.sh"], check=True)

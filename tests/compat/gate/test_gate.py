@@ -1,11 +1,10 @@
 """The gate fails for a released test that fails, unless a valid waiver names it, and for a stale waiver."""
 
-import shutil
 import sys
 
 import pytest
 
-from tests.compat.gate.__main__ import HERE, current_waivers, run_tests
+from tests.compat.gate.__main__ import current_waivers, run_tests
 from tests.compat.gate.waivers import REASONS, Waiver, problems, read_waivers
 from tests.support.release import unpack
 
@@ -21,6 +20,18 @@ def leaking():
 def test_passes(): pass
 def test_fails(): assert 1 == 2
 def test_fails_afterwards(leaking): pass
+"""
+OLD_PATHS = """
+def test_paths(monkeypatch):
+    from streamkeep import Client, metadata_cache
+    from streamkeep.client import Client as Earlier
+    from streamkeep.gateway.v1 import gateway_pb2
+    from streamkeep_services.gateway.relay import budget
+
+    monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", -1)
+    assert (Earlier, budget.MAX_TAILS) == (Client, -1)
+    assert metadata_cache.__name__ == "streamkeep._cluster.metadata_cache"
+    assert gateway_pb2.DESCRIPTOR.package == "streamkeep.gateway.v1"
 """
 
 
@@ -72,7 +83,6 @@ def test_the_listed_waivers_are_valid():
 @pytest.mark.process
 @pytest.mark.parametrize("workers", ["0", "1"])
 def test_failures_of_imports_and_teardowns_count(tmp_path, workers):
-    shutil.copy(HERE / "outcomes_plugin.py", tmp_path)
     (tmp_path / "test_a.py").write_text(SUITE)
     (tmp_path / "test_b.py").write_text("import a_moved_module")
     assert run_tests(sys.executable, tmp_path, ["."], workers) == {
@@ -81,6 +91,12 @@ def test_failures_of_imports_and_teardowns_count(tmp_path, workers):
         "test_a.py::test_fails_afterwards": "failed",
         "test_b.py": "failed",
     }
+
+
+@pytest.mark.process
+def test_a_released_test_finds_moved_modules_and_the_stubs_at_their_old_paths(tmp_path):
+    (tmp_path / "test_a.py").write_text(OLD_PATHS)
+    assert run_tests(sys.executable, tmp_path, ["."], "0") == {"test_a.py::test_paths": "passed"}
 
 
 def test_a_clone_without_the_release_is_told_what_to_do(tmp_path):

@@ -39,6 +39,6 @@ MODULES = (
 )
 
 for name in MODULES:
-    if find_spec(name):  # Another checkout may lack it.
+    if find_spec(name.partition(".")[0]) and find_spec(name):  # Another checkout may lack it.
         import_module(name)
 gc.freeze()
