@@ -118,3 +118,7 @@ A segment must parse as one protobuf message, and most languages limit a message
 def default_min_free_bytes(total_bytes: int) -> int:
     """Return the default `min_free_bytes`: the smaller of 1 GiB and 5 % of the file system."""
     return min(GIB, total_bytes // 20)
+
+
+MAX_REPORTED_LINKS = 64
+"""The most links in a broker's heartbeat, which must stay smaller than a packet."""

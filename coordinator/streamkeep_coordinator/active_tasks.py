@@ -1,16 +1,19 @@
 """The background work of the active coordinator.
 
-It fences unresponsive brokers, elects partition leaders, and adds replicas to internal topics.
+It fences unresponsive brokers, sets sick ones aside, elects partition leaders, and adds replicas to internal
+topics.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from streamkeep_common.errors import ShuttingDownError, StreamkeepError
 from streamkeep_common.seams import Clock
+from streamkeep_common.server.echoes import Echoes
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
 from streamkeep_coordinator.consensus import Consensus
@@ -20,7 +23,9 @@ from streamkeep_coordinator.metadata.internal_topics import add_replicas, crowdi
 from streamkeep_coordinator.metadata.placement.plans import repair_racks
 from streamkeep_coordinator.session_manager import SessionManager
 from streamkeep_coordinator.sessions import SessionTimes
+from streamkeep_coordinator.triage.rounds import Rounds
 from streamkeep_proto.v1.coordinator_pb2 import ReassignPartitionsResponse
+from streamkeep_proto.v1.vitals_pb2 import DiskVitals, Doubt
 
 POLL_INTERVAL_S = 5.0
 """How often to check whether internal topics can get more replicas.
@@ -28,6 +33,8 @@ POLL_INTERVAL_S = 5.0
 The interval is long so that brokers that join at about the same time are usually all seen by one check.
 """
 
+RESIGN_EVERY_S = 60.0
+"""The least time between two resignations over broken links, in case the other coordinators have them too."""
 
 _logger = logging.getLogger(__name__)
 
@@ -92,6 +99,9 @@ class ActiveTasks:
         balance_s: float,
         on_failure: Callable[[Exception], None],
     ) -> None:
+        self.echoes = Echoes()
+        self._rounds: Rounds | None = None
+        self._resigned_at = -math.inf
         self._controller = controller
         self._consensus = consensus
         self._clock = clock
@@ -101,7 +111,7 @@ class ActiveTasks:
         self._session_manager: SessionManager | None = None
         self._elections: AutomaticElections | None = None
         self._internal_topics: InternalTopicUpkeep | None = None
-        self._ended: list[SessionManager | AutomaticElections | InternalTopicUpkeep] = []
+        self._ended: list[SessionManager | AutomaticElections | InternalTopicUpkeep | Rounds] = []
 
     @property
     def open_sessions(self) -> int:
@@ -124,6 +134,23 @@ class ActiveTasks:
         """Return the version of a broker that has a session with this coordinator, or an empty string."""
         manager = self._session_manager
         return manager.versions[broker_id] if manager is not None and broker_id in manager.streams else ""
+
+    def broker_disks(self, broker_id: int) -> Sequence[DiskVitals]:
+        """Return the flush times of a broker that has a session with this coordinator."""
+        manager = self._session_manager
+        if manager is None or broker_id not in manager.streams or broker_id not in manager.vitals:
+            return ()
+        return manager.vitals[broker_id][1].disks
+
+    @property
+    def doubts(self) -> Sequence[Doubt]:
+        """The trouble for which no broker is set aside, if this coordinator is the active one."""
+        return () if self._rounds is None else self._rounds.doubts
+
+    def judge_afresh(self) -> None:
+        """Forget the evidence against all brokers, and their relapses."""
+        if self._rounds is not None:
+            self._rounds.start_afresh()
 
     def automatic_elections(self) -> AutomaticElections:
         """Return the task that runs automatic leader elections.
@@ -154,6 +181,16 @@ class ActiveTasks:
         self._internal_topics = InternalTopicUpkeep(
             self._controller, self._clock, on_failure=self._on_failure
         )
+        self._rounds = Rounds(
+            self._controller,
+            self._session_manager,
+            self._clock,
+            timeout_s=self._times.timeout_s,
+            lag_s=lambda: self.echoes.lag_s,
+            resign=self._resign,
+            on_failure=self._on_failure,
+        )
+        self._rounds.start()
         self._session_manager.start()
         self._elections.start()
         self._internal_topics.start()
@@ -164,21 +201,31 @@ class ActiveTasks:
             self._session_manager is not None
             and self._elections is not None
             and self._internal_topics is not None
+            and self._rounds is not None
         ):
             self._session_manager.end(error)
             self._elections.end()
             self._internal_topics.end()
-            self._ended = [self._session_manager, self._elections, self._internal_topics]
-            self._session_manager = self._elections = self._internal_topics = None
+            self._rounds.end()
+            self._ended = [self._session_manager, self._elections, self._internal_topics, self._rounds]
+            self._session_manager = self._elections = self._internal_topics = self._rounds = None
 
     async def close(self) -> None:
         """Stop the tasks and wait for them to finish. Called at shutdown."""
         self.end(ShuttingDownError())
+        self.echoes.close()
         for ended in self._ended:
             await ended.wait_ended()
 
-    def _transfer_leadership(self) -> None:
-        _logger.warning("lost contact with all brokers; transferring leadership to another coordinator")
+    def _resign(self) -> None:
+        if self._clock.monotonic() - self._resigned_at >= RESIGN_EVERY_S:
+            self._resigned_at = self._clock.monotonic()
+            self._transfer_leadership(
+                "half of the machines get no large messages through to this coordinator"
+            )
+
+    def _transfer_leadership(self, reason: str = "lost contact with all brokers") -> None:
+        _logger.warning("%s; transferring leadership to another coordinator", reason)
         try:
             self._consensus.transfer()
         except StreamkeepError as error:

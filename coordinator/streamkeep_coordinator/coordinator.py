@@ -74,7 +74,8 @@ class Coordinator:
         self._settings = settings
         self._origins = origins or {}
         self._clock = clock
-        self._running_clock = RunningClock(clock, event_loop_lag(metrics).observe)
+        self._event_loop_lag = event_loop_lag(metrics)
+        self._running_clock = RunningClock(clock, self._lagged)
         self._rng = rng
         self._disk = ClaimedDisk(disk)
         self._network = network
@@ -94,6 +95,11 @@ class Coordinator:
         self._participation: Participation | None = None
         self._is_stopping = False
         self._access = self._make_access(metrics)
+
+    def _lagged(self, seconds: float) -> None:
+        self._event_loop_lag.observe(seconds)
+        if self._active_tasks is not None:
+            self._active_tasks.echoes.lagged(seconds)
 
     def _make_access(self, metrics: Metrics) -> AccessControl:
         return AccessControl(

@@ -42,18 +42,23 @@ class Peers:
         self._local_handler = local_handler
         self._channels: dict[tuple[int, int], tuple[str, Channel]] = {}
         self.is_closed = False
+        self._unreached: set[int] = set()
         self._waiting: dict[asyncio.Timeout, int] = {}
         """The target broker id of each call in flight, keyed by the call's timeout."""
 
     def image_changed(self, image: ClusterImage) -> None:
         """Store new cluster metadata, and time out the pending calls to brokers that are now fenced.
 
-        Those calls would otherwise keep waiting, because a suspended process keeps its connections open.
+        Those calls would otherwise keep waiting, because a suspended process keeps its connections open. The
+        same goes for a broker that has just been set aside, whose partitions have other leaders now.
         """
-        self.image = image
+        before, self.image = self.image, image
         for timeout, broker_id in self._waiting.items():
-            broker = image.brokers.get(broker_id)
-            if (broker is None or broker.fenced) and not timeout.expired():
+            broker, known = image.brokers.get(broker_id), before.brokers.get(broker_id)
+            is_gone = (
+                broker is None or broker.fenced or (broker.set_aside and not (known and known.set_aside))
+            )
+            if is_gone and not timeout.expired():
                 timeout.reschedule(asyncio.get_running_loop().time())
 
     async def call(self, broker_id: int, method: UnaryMethod[Q, R], request: Q) -> R:
@@ -70,11 +75,18 @@ class Peers:
                 channel = await self._channel(broker_id)
                 return await channel.call(method, request, timeout_s=CALL_TIMEOUT_S)
         except TimeoutError:
+            self._unreached.add(broker_id)
             raise TimedOutError(f"broker {broker_id} did not respond in time") from None
         except RpcError as error:
+            self._unreached.add(broker_id)
             raise from_rpc(error) from None
         finally:
             self._waiting.pop(timeout, None)
+
+    def take_unreached(self) -> set[int]:
+        """Return the brokers to which a call has failed since this was last called."""
+        unreached, self._unreached = self._unreached, set()
+        return unreached
 
     async def open(self, broker_id: int, method: StreamMethod[Q, R], *, lane: int = 0) -> ClientStream[Q, R]:
         """Start a stream. It uses the network even if the broker is this one.

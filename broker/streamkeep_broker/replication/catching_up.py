@@ -1,7 +1,8 @@
 """Tracks which of this broker's replicas have not yet been in the ISR since the broker started.
 
 A rolling restart must not move on to the next broker until all of them have caught up. A replica that falls
-out of sync later does not block the restart; it shows up in the metrics instead.
+out of sync later does not block the restart; it shows up in the metrics instead. A broker that is set aside
+is kept out of most ISRs, so there it only has to catch up with the leader.
 
 This module performs no I/O.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from streamkeep_common.image import ClusterImage, ImageDelta, PartitionImage
+from streamkeep_common.image.set_aside import is_spared
 
 
 class CatchingUp:
@@ -46,6 +48,22 @@ class CatchingUp:
         self._missing.difference_update(
             _keys(each for each in delta.changed_partitions if not self._is_missing(each))
         )
+
+    def excuse(self, image: ClusterImage, caught_up: Iterable[tuple[tuple[bytes, int], int]]) -> None:
+        """Stop tracking the replicas that have caught up, and that their ISRs do not need.
+
+        `caught_up` has the topic id and number of each such partition, with its min_insync_replicas.
+        """
+        own = image.brokers.get(self._broker_id)
+        if not self._missing or own is None or own.set_aside is None:
+            return
+        for key, minimum in caught_up:
+            if key in self._missing and (partition := image.partition(*key)) is not None:
+                required = partition.required_isr(minimum)
+                if is_spared(
+                    image.brokers, partition, self._broker_id, in_sync=partition.isr, required=required
+                ):
+                    self._missing.remove(key)
 
     def _is_missing(self, partition: PartitionImage) -> bool:
         """Return whether this broker's replica of the partition should be in the ISR but is not.

@@ -1,7 +1,8 @@
 """Controlled shutdown: moves partition leadership to other brokers before this broker stops.
 
 If a partition would fall below min ISR without this broker, the shutdown first waits for another replica to
-catch up.
+catch up. It does so for a while even if it is not configured to, when that replica is out of sync only
+because its broker is set aside.
 """
 
 from __future__ import annotations
@@ -34,6 +35,9 @@ PER_PARTITION_S = 0.0005
 CHECK_INTERVAL_S = 0.2
 """The interval between checks that the coordinator session is still open."""
 
+STAND_IN_S = 8.0
+"""The least time that a stopping broker gives one that is set aside to rejoin the ISRs that will need it."""
+
 _logger = logging.getLogger(__name__)
 
 
@@ -43,6 +47,10 @@ class Coordinator(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether the broker has a session with the coordinator. Without one, no replica can join an ISR."""
+        ...
+
+    def report(self) -> None:
+        """Send a heartbeat now."""
         ...
 
     async def request_shutdown(self) -> None:
@@ -73,6 +81,8 @@ class Leaving:
         self._image_moves = image_moves
         self._catch_up_s = catch_up_s
         self.has_begun = False
+        self.extra_wait_s = 0.0
+        """By how much the wait for a broker that is set aside may exceed `catch_up_s`."""
 
     @property
     def needed_in_sync(self) -> int:
@@ -107,8 +117,11 @@ class Leaving:
             _logger.info("stopping before leadership of %d partitions was transferred", self.leaders_to_move)
 
     async def _let_others_catch_up(self) -> None:
+        if self._awaits_stand_in():
+            self.extra_wait_s = max(0.0, STAND_IN_S - self._catch_up_s)
+            self._coordinator.report()
         try:
-            async with asyncio.timeout(self._catch_up_s):
+            async with asyncio.timeout(self._catch_up_s + self.extra_wait_s):
                 while self.needed_in_sync and self._coordinator.is_open:
                     await self._image_moves.wait(CHECK_INTERVAL_S)
         except TimeoutError:
@@ -116,6 +129,13 @@ class Leaving:
                 _logger.warning(
                     "stopping although %d partitions will reject writes without this broker", count
                 )
+
+    def _awaits_stand_in(self) -> bool:
+        aside = {key for key, each in self._image().brokers.items() if each.set_aside and not each.fenced}
+        return bool(aside) and any(
+            self._is_needed(partition, image) and not aside.isdisjoint(set(image.replicas) - set(image.isr))
+            for partition, image in self._partitions.images()
+        )
 
     def _is_needed(self, partition: Partition, image: PartitionImage) -> bool:
         required = image.required_isr(partition.log.settings.min_insync_replicas)

@@ -23,6 +23,7 @@ from streamkeep_common.image.features import (
     MIRROR_FEATURE_LEVEL,
     RECOVERY_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
+    SET_ASIDE_FEATURE_LEVEL,
     TIER_FEATURE_LEVEL,
     check_feature_level,
     check_known,
@@ -49,6 +50,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     PartitionStanding,
     ProducerIdsRecord,
     QuorumRecord,
+    SetAsideSwitchRecord,
     SettingRecord,
     TierFolderRecord,
     TierRecord,
@@ -372,6 +374,11 @@ def _deletion_hold(edit: ImageEdit, record: DeletionHoldRecord) -> None:
             draft.hold.cause = record.hold.cause
 
 
+def _set_aside_switch(edit: ImageEdit, record: SetAsideSwitchRecord) -> None:
+    _check_level(edit, SET_ASIDE_FEATURE_LEVEL, "the switch for setting brokers aside")
+    edit.set_aside_disabled = record.disabled
+
+
 def _tier_store(edit: ImageEdit, record: TierStoreRecord) -> None:
     _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
     edit.tier_store = TierStoreRecord()  # a copy, as in `_mirror`
@@ -434,6 +441,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "cluster_kafka_config": _cluster_kafka_config,
     "mirror": _mirror,
     "deletion_hold": _deletion_hold,
+    "set_aside_switch": _set_aside_switch,
     "tier_store": _tier_store,
     "tier": _tier,
     "tier_folder": _tier_folder,

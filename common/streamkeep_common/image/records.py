@@ -21,6 +21,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MetadataSnapshot,
     PartitionRecord,
     ProducerIdsRecord,
+    SetAsideSwitchRecord,
     SettingRecord,
     TermStart,
     TierFolderRecord,
@@ -49,6 +50,8 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
     for broker_id, broker_epoch in sorted(image.removed_brokers.items()):
         yield MetadataRecord(broker=BrokerRecord(broker_id=broker_id, broker_epoch=broker_epoch))
         yield MetadataRecord(broker_removed=BrokerRemovedRecord(broker_id=broker_id))
+    if image.set_aside_disabled:
+        yield MetadataRecord(set_aside_switch=SetAsideSwitchRecord(disabled=True))
     yield from image.access.to_records()
     if image.tier_store is not None:
         yield MetadataRecord(tier_store=image.tier_store)

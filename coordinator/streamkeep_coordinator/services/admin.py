@@ -269,6 +269,9 @@ class AdminService:
         for broker in brokers:
             broker.fenced |= broker.broker_id in unheard
             broker.version = self._active_tasks.broker_version(broker.broker_id)
+            broker.disks.extend(self._active_tasks.broker_disks(broker.broker_id))
+            if (mark := image.brokers[broker.broker_id].set_aside) is not None:
+                broker.set_aside.CopyFrom(mark)
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
             metadata_index=image.index,
@@ -282,6 +285,8 @@ class AdminService:
             stale=stale,
             supported_feature_level=supported_feature_level(image),
             cluster_epoch=self._consensus.cluster_epoch,
+            doubts=self._active_tasks.doubts,
+            set_aside_disabled=image.set_aside_disabled,
         )
 
     async def _change(

@@ -7,7 +7,13 @@ from typing import Any
 
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.methods import DRAIN_BROKER, ELECT_LEADERS, REASSIGN_PARTITIONS, REMOVE_BROKER
+from streamkeep_common.methods import (
+    ALTER_SET_ASIDE,
+    DRAIN_BROKER,
+    ELECT_LEADERS,
+    REASSIGN_PARTITIONS,
+    REMOVE_BROKER,
+)
 from streamkeep_common.seams import CallInfo, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
 from streamkeep_coordinator.active_tasks import ActiveTasks
@@ -16,10 +22,13 @@ from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.leadership.elect_leaders import elect_leaders
 from streamkeep_coordinator.metadata.placement.drain import drain_broker, remove_broker
 from streamkeep_coordinator.metadata.placement.plans import reassign_partitions
+from streamkeep_coordinator.metadata.set_aside import alter_set_aside
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.requests import check_topics
 from streamkeep_proto.v1.coordinator_pb2 import (
     UNCLEAN,
+    AlterSetAsideRequest,
+    AlterSetAsideResponse,
     DrainBrokerRequest,
     DrainBrokerResponse,
     ElectLeadersRequest,
@@ -45,6 +54,7 @@ class PlacementService:
         return {
             REASSIGN_PARTITIONS: self.reassign_partitions,
             ELECT_LEADERS: self.elect_leaders,
+            ALTER_SET_ASIDE: self.alter_set_aside,
             DRAIN_BROKER: self.drain_broker,
             REMOVE_BROKER: self.remove_broker,
         }
@@ -81,6 +91,13 @@ class PlacementService:
         except StreamkeepError as error:
             return ElectLeadersResponse(error=to_proto(error))
         return await answer(self._controller, elect, ElectLeadersResponse)
+
+    async def alter_set_aside(self, request: AlterSetAsideRequest, _info: CallInfo) -> AlterSetAsideResponse:
+        command = partial(alter_set_aside, request=request)
+        response = await answer(self._controller, command, AlterSetAsideResponse)
+        if (response.taken_back or response.disabled) and not request.validate_only:
+            self._active_tasks.judge_afresh()
+        return response
 
     async def drain_broker(self, request: DrainBrokerRequest, _info: CallInfo) -> DrainBrokerResponse:
         return await answer(self._controller, partial(drain_broker, request=request), DrainBrokerResponse)

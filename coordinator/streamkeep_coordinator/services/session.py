@@ -23,6 +23,7 @@ from streamkeep_common.methods import (
     ALLOCATE_PRODUCER_IDS,
     ALTER_PARTITIONS,
     ALTER_TIERS,
+    PROBE_COORDINATOR,
     REPORT_REPLICAS,
     SESSION,
     SESSION_SERVICE,
@@ -57,6 +58,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     SessionRequest,
     SessionResponse,
 )
+from streamkeep_proto.v1.vitals_pb2 import METADATA_ROUTE
 
 _ASK_ANOTHER = (NotActiveError, NotInitializedError)
 """The errors that tell a broker to try another coordinator.
@@ -141,7 +143,8 @@ class SessionService:
             ALTER_TIERS: partial(serve_alter_tiers, self._controller),
             **ReplicaCalls(self._controller, self._active_tasks).handlers(),
         }
-        return Service(SESSION_SERVICE, unary, {SESSION: self.session})
+        probe = partial(self._active_tasks.echoes.answer, METADATA_ROUTE)
+        return Service(SESSION_SERVICE, unary, {SESSION: self.session, PROBE_COORDINATOR: probe})
 
     async def session(self, stream: SessionStream) -> None:
         """Register the broker, then serve its session until the stream ends."""

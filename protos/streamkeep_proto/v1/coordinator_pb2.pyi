@@ -14,6 +14,7 @@ from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from streamkeep_proto.v1 import errors_pb2 as _errors_pb2
 from streamkeep_proto.v1 import metadata_pb2 as _metadata_pb2
 from streamkeep_proto.v1 import settings_pb2 as _settings_pb2
+from streamkeep_proto.v1 import vitals_pb2 as _vitals_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -182,6 +183,8 @@ class BrokerInfo(_message.Message):
     LEADERS_FIELD_NUMBER: _builtins.int
     DIRECTORY_IDS_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_FIELD_NUMBER: _builtins.int
+    DISKS_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     broker_epoch: _builtins.int
@@ -204,6 +207,14 @@ class BrokerInfo(_message.Message):
     def directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The ids of its usable log directories, 16 bytes each."""
 
+    @_builtins.property
+    def set_aside(self) -> _metadata_pb2.SetAside:
+        """Absent unless the broker is set aside. Only in DescribeCluster."""
+
+    @_builtins.property
+    def disks(self) -> _containers.RepeatedCompositeFieldContainer[_vitals_pb2.DiskVitals]:
+        """The flush times of the directories that have flushed recently. Only in the active coordinator's DescribeCluster."""
+
     def __init__(
         self,
         *,
@@ -217,10 +228,12 @@ class BrokerInfo(_message.Message):
         leaders: _builtins.int = ...,
         directory_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         version: _builtins.str = ...,
+        set_aside: _metadata_pb2.SetAside | None = ...,
+        disks: _abc.Iterable[_vitals_pb2.DiskVitals] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["set_aside", b"set_aside"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "draining", b"draining", "fenced", b"fenced", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "disks", b"disks", "draining", b"draining", "fenced", b"fenced", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas", "set_aside", b"set_aside", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1437,6 +1450,8 @@ class DescribeClusterResponse(_message.Message):
     STALE_FIELD_NUMBER: _builtins.int
     SUPPORTED_FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    DOUBTS_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_DISABLED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster id, 22 characters."""
     metadata_index: _builtins.int
@@ -1457,6 +1472,8 @@ class DescribeClusterResponse(_message.Message):
     """Feature level that every process of the cluster supports; what `upgrade` would raise the level to."""
     cluster_epoch: _builtins.int
     """Increases with each forced recovery of the cluster."""
+    set_aside_disabled: _builtins.bool
+    """An operator has switched setting brokers aside off."""
     @_builtins.property
     def coordinators(self) -> _containers.RepeatedCompositeFieldContainer[Global___CoordinatorInfo]:
         """Sorted by id."""
@@ -1464,6 +1481,10 @@ class DescribeClusterResponse(_message.Message):
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokerInfo]:
         """Sorted by id, including fenced brokers."""
+
+    @_builtins.property
+    def doubts(self) -> _containers.RepeatedCompositeFieldContainer[_vitals_pb2.Doubt]:
+        """Broken links, slow disks and closed record ports for which no broker is set aside. Only from the active coordinator."""
 
     def __init__(
         self,
@@ -1480,10 +1501,12 @@ class DescribeClusterResponse(_message.Message):
         stale: _builtins.bool = ...,
         supported_feature_level: _builtins.int = ...,
         cluster_epoch: _builtins.int = ...,
+        doubts: _abc.Iterable[_vitals_pb2.Doubt] | None = ...,
+        set_aside_disabled: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "offline_partitions", b"offline_partitions", "partitions", b"partitions", "stale", b"stale", "supported_feature_level", b"supported_feature_level", "term", b"term", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "doubts", b"doubts", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "offline_partitions", b"offline_partitions", "partitions", b"partitions", "set_aside_disabled", b"set_aside_disabled", "stale", b"stale", "supported_feature_level", b"supported_feature_level", "term", b"term", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2436,6 +2459,74 @@ class DrainBrokerResponse(_message.Message):
 Global___DrainBrokerResponse: _TypeAlias = DrainBrokerResponse  # noqa: Y015
 
 @_typing.final
+class AlterSetAsideRequest(_message.Message):
+    """An operator's say on setting brokers aside."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DISABLED_FIELD_NUMBER: _builtins.int
+    TAKE_BACK_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    disabled: _builtins.bool
+    """True switches probes and verdicts off, and takes all brokers back. False switches them on. Absent = no change."""
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    @_builtins.property
+    def take_back(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Brokers to take back now, with the other shards of their machines. One that is still sick is set aside again."""
+
+    def __init__(
+        self,
+        *,
+        disabled: _builtins.bool | None = ...,
+        take_back: _abc.Iterable[_builtins.int] | None = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_disabled", b"_disabled", "disabled", b"disabled"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disabled", b"_disabled", "disabled", b"disabled", "take_back", b"take_back", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__disabled: _TypeAlias = _typing.Literal["disabled"]  # noqa: Y015
+    _WhichOneofArgType__disabled: _TypeAlias = _typing.Literal["_disabled", b"_disabled"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disabled) -> _WhichOneofReturnType__disabled | None: ...
+
+Global___AlterSetAsideRequest: _TypeAlias = AlterSetAsideRequest  # noqa: Y015
+
+@_typing.final
+class AlterSetAsideResponse(_message.Message):
+    """The result of the change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    DISABLED_FIELD_NUMBER: _builtins.int
+    TAKEN_BACK_FIELD_NUMBER: _builtins.int
+    disabled: _builtins.bool
+    """Whether setting brokers aside is now switched off."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """Absent on success."""
+
+    @_builtins.property
+    def taken_back(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The brokers that were set aside and no longer are, sorted."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        disabled: _builtins.bool = ...,
+        taken_back: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disabled", b"disabled", "error", b"error", "taken_back", b"taken_back"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterSetAsideResponse: _TypeAlias = AlterSetAsideResponse  # noqa: Y015
+
+@_typing.final
 class RemoveBrokerRequest(_message.Message):
     """A broker to remove permanently."""
 
@@ -2617,6 +2708,8 @@ class BrokerHeartbeat(_message.Message):
     FULL_DIRECTORY_IDS_FIELD_NUMBER: _builtins.int
     CATCHING_UP_FIELD_NUMBER: _builtins.int
     HAS_SLOW_DISK_FIELD_NUMBER: _builtins.int
+    VITALS_FIELD_NUMBER: _builtins.int
+    IS_STOPPING_FIELD_NUMBER: _builtins.int
     metadata_index: _builtins.int
     """Last metadata index the broker has applied."""
     wants_shutdown: _builtins.bool
@@ -2629,6 +2722,8 @@ class BrokerHeartbeat(_message.Message):
     """A flush currently takes at least a quarter of disk_stall_ms. While most brokers report this, a stalled directory
     is no reason to move leaders.
     """
+    is_stopping: _builtins.bool
+    """The broker is about to stop, but may first wait for other replicas to catch up."""
     @_builtins.property
     def offline_directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """16 bytes each: directories that failed since registration."""
@@ -2641,6 +2736,10 @@ class BrokerHeartbeat(_message.Message):
     def full_directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """16 bytes each: directories that are full now."""
 
+    @_builtins.property
+    def vitals(self) -> _vitals_pb2.Vitals:
+        """Absent below feature level 19, and while setting brokers aside is switched off."""
+
     def __init__(
         self,
         *,
@@ -2651,10 +2750,12 @@ class BrokerHeartbeat(_message.Message):
         full_directory_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         catching_up: _builtins.bool = ...,
         has_slow_disk: _builtins.bool = ...,
+        vitals: _vitals_pb2.Vitals | None = ...,
+        is_stopping: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["vitals", b"vitals"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["catching_up", b"catching_up", "full_directory_ids", b"full_directory_ids", "has_slow_disk", b"has_slow_disk", "metadata_index", b"metadata_index", "offline_directory_ids", b"offline_directory_ids", "stalled_directory_ids", b"stalled_directory_ids", "wants_shutdown", b"wants_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["catching_up", b"catching_up", "full_directory_ids", b"full_directory_ids", "has_slow_disk", b"has_slow_disk", "is_stopping", b"is_stopping", "metadata_index", b"metadata_index", "offline_directory_ids", b"offline_directory_ids", "stalled_directory_ids", b"stalled_directory_ids", "vitals", b"vitals", "wants_shutdown", b"wants_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2753,22 +2854,26 @@ class BrokerStatus(_message.Message):
     FENCED_FIELD_NUMBER: _builtins.int
     MAY_SHUT_DOWN_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_FIELD_NUMBER: _builtins.int
     fenced: _builtins.bool
     """The broker is fenced: it may not lead partitions or be in an ISR."""
     may_shut_down: _builtins.bool
     """In response to wants_shutdown: the broker leads no partition that another broker could take over."""
     time_ms: _builtins.int
     """The coordinator's clock, ms since 1970-01-01 UTC; 0 from an older version. The broker checks its own against it."""
+    set_aside: _builtins.bool
+    """The broker is set aside. If its own metadata does not say so, that metadata is outdated."""
     def __init__(
         self,
         *,
         fenced: _builtins.bool = ...,
         may_shut_down: _builtins.bool = ...,
         time_ms: _builtins.int = ...,
+        set_aside: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fenced", b"fenced", "may_shut_down", b"may_shut_down", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fenced", b"fenced", "may_shut_down", b"may_shut_down", "set_aside", b"set_aside", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

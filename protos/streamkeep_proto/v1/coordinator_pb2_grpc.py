@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from streamkeep_proto.v1 import coordinator_pb2 as streamkeep__proto_dot_v1_dot_coordinator__pb2
+from streamkeep_proto.v1 import vitals_pb2 as streamkeep__proto_dot_v1_dot_vitals__pb2
 
 GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
@@ -231,6 +232,11 @@ class AdminServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.RemoveBrokerRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.RemoveBrokerResponse.FromString,
                 _registered_method=True)
+        self.AlterSetAside = channel.unary_unary(
+                '/streamkeep.v1.AdminService/AlterSetAside',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideResponse.FromString,
+                _registered_method=True)
         self.FindGroupHosts = channel.unary_unary(
                 '/streamkeep.v1.AdminService/FindGroupHosts',
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsRequest.SerializeToString,
@@ -374,6 +380,13 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AlterSetAside(self, request, context):
+        """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def FindGroupHosts(self, request, context):
         """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use.
         """
@@ -494,6 +507,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.RemoveBroker,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.RemoveBrokerRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.RemoveBrokerResponse.SerializeToString,
+            ),
+            'AlterSetAside': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterSetAside,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideResponse.SerializeToString,
             ),
             'FindGroupHosts': grpc.unary_unary_rpc_method_handler(
                     servicer.FindGroupHosts,
@@ -944,6 +962,33 @@ class AdminService:
             _registered_method=True)
 
     @staticmethod
+    def AlterSetAside(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/AlterSetAside',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterSetAsideResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def FindGroupHosts(request,
             target,
             options=(),
@@ -1141,6 +1186,11 @@ class SessionServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.FromString,
                 _registered_method=True)
+        self.Probe = channel.stream_stream(
+                '/streamkeep.v1.SessionService/Probe',
+                request_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                _registered_method=True)
 
 
 class SessionServiceServicer:
@@ -1184,6 +1234,13 @@ class SessionServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Probe(self, request_iterator, context):
+        """Answers each probe with a message of the same size.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_SessionServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1211,6 +1268,11 @@ def add_SessionServiceServicer_to_server(servicer, server):
                     servicer.AlterTiers,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.SerializeToString,
+            ),
+            'Probe': grpc.stream_stream_rpc_method_handler(
+                    servicer.Probe,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1349,6 +1411,33 @@ class SessionService:
             '/streamkeep.v1.SessionService/AlterTiers',
             streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Probe(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/streamkeep.v1.SessionService/Probe',
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
             options,
             channel_credentials,
             insecure,

@@ -9,6 +9,7 @@ COMPATIBILITY. The rules of broker.proto apply.
 from collections import abc as _abc
 from grpc import aio as _aio
 from streamkeep_proto.v1 import coordinator_pb2 as _coordinator_pb2
+from streamkeep_proto.v1 import vitals_pb2 as _vitals_pb2
 import abc as _abc_1
 import grpc as _grpc
 import sys
@@ -113,6 +114,8 @@ class AdminServiceStub:
     """Marks a broker as draining, so that it gets no new replicas, or clears that mark."""
     RemoveBroker: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]
     """Unregisters a broker that is fenced and has no replicas."""
+    AlterSetAside: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]
+    """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
     FindGroupHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]
@@ -167,6 +170,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Marks a broker as draining, so that it gets no new replicas, or clears that mark."""
     RemoveBroker: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]  # type: ignore[assignment]
     """Unregisters a broker that is fenced and has no replicas."""
+    AlterSetAside: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]  # type: ignore[assignment]
+    """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
     FindGroupHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]  # type: ignore[assignment]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]  # type: ignore[assignment]
@@ -310,6 +315,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         """Unregisters a broker that is fenced and has no replicas."""
 
     @_abc_1.abstractmethod
+    def AlterSetAside(
+        self,
+        request: _coordinator_pb2.AlterSetAsideRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.AlterSetAsideResponse, _abc.Awaitable[_coordinator_pb2.AlterSetAsideResponse]]:
+        """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
+
+    @_abc_1.abstractmethod
     def FindGroupHosts(
         self,
         request: _coordinator_pb2.FindGroupHostsRequest,
@@ -382,6 +395,8 @@ class SessionServiceStub:
     """
     AlterTiers: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTiersRequest, _coordinator_pb2.AlterTiersResponse]
     """Commits a leader's uploads and deletions in tiered partitions."""
+    Probe: _grpc.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]
+    """Answers each probe with a message of the same size."""
 
 @_typing.type_check_only
 class SessionServiceAsyncStub(SessionServiceStub):
@@ -402,6 +417,8 @@ class SessionServiceAsyncStub(SessionServiceStub):
     """
     AlterTiers: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTiersRequest, _coordinator_pb2.AlterTiersResponse]  # type: ignore[assignment]
     """Commits a leader's uploads and deletions in tiered partitions."""
+    Probe: _aio.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]  # type: ignore[assignment]
+    """Answers each probe with a message of the same size."""
 
 class SessionServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by the active coordinator, to brokers; others answer NOT_ACTIVE."""
@@ -449,5 +466,13 @@ class SessionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterTiersResponse, _abc.Awaitable[_coordinator_pb2.AlterTiersResponse]]:
         """Commits a leader's uploads and deletions in tiered partitions."""
+
+    @_abc_1.abstractmethod
+    def Probe(
+        self,
+        request_iterator: _MaybeAsyncIterator[_vitals_pb2.Echo],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_vitals_pb2.Echo], _abc.AsyncIterator[_vitals_pb2.Echo]]:
+        """Answers each probe with a message of the same size."""
 
 def add_SessionServiceServicer_to_server(servicer: SessionServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -23,6 +23,30 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _SetAsideCause:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _SetAsideCauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SetAsideCause.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    SET_ASIDE_CAUSE_UNSPECIFIED: _SetAsideCause.ValueType  # 0
+    """Never sent."""
+    BROKEN_LINK: _SetAsideCause.ValueType  # 1
+    """Its machine does not reach another server, or is not reached."""
+    SLOW_DISK: _SetAsideCause.ValueType  # 2
+    """A disk of its machine has become far slower than those of the others."""
+
+class SetAsideCause(_SetAsideCause, metaclass=_SetAsideCauseEnumTypeWrapper):
+    """Why a broker is set aside."""
+
+SET_ASIDE_CAUSE_UNSPECIFIED: SetAsideCause.ValueType  # 0
+"""Never sent."""
+BROKEN_LINK: SetAsideCause.ValueType  # 1
+"""Its machine does not reach another server, or is not reached."""
+SLOW_DISK: SetAsideCause.ValueType  # 2
+"""A disk of its machine has become far slower than those of the others."""
+Global___SetAsideCause: _TypeAlias = SetAsideCause  # noqa: Y015
+
 class _TopicState:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -325,6 +349,7 @@ class MetadataRecord(_message.Message):
     COORDINATOR_DEFAULTS_FIELD_NUMBER: _builtins.int
     CLUSTER_KAFKA_CONFIG_FIELD_NUMBER: _builtins.int
     DELETION_HOLD_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_SWITCH_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -441,6 +466,10 @@ class MetadataRecord(_message.Message):
     def deletion_hold(self) -> Global___DeletionHoldRecord:
         """Begins or ends a hold on deletion. From feature level 17 on."""
 
+    @_builtins.property
+    def set_aside_switch(self) -> Global___SetAsideSwitchRecord:
+        """Whether brokers may be set aside. From feature level 19 on."""
+
     def __init__(
         self,
         *,
@@ -472,12 +501,13 @@ class MetadataRecord(_message.Message):
         coordinator_defaults: Global___CoordinatorDefaultsRecord | None = ...,
         cluster_kafka_config: Global___SettingRecord | None = ...,
         deletion_hold: Global___DeletionHoldRecord | None = ...,
+        set_aside_switch: Global___SetAsideSwitchRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold", "set_aside_switch"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -567,6 +597,7 @@ class BrokerRecord(_message.Message):
     FULL_DIRECTORY_IDS_FIELD_NUMBER: _builtins.int
     DRAINING_FIELD_NUMBER: _builtins.int
     LISTENERS_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """At least 1, chosen by the operator."""
     broker_epoch: _builtins.int
@@ -603,6 +634,10 @@ class BrokerRecord(_message.Message):
     def listeners(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListenerAddress]:
         """The broker's addresses on listeners other than `address`. From feature level 4 on."""
 
+    @_builtins.property
+    def set_aside(self) -> Global___SetAside:
+        """Absent unless the broker is set aside. This persists across registrations. From feature level 19 on."""
+
     def __init__(
         self,
         *,
@@ -620,14 +655,77 @@ class BrokerRecord(_message.Message):
         full_directory_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         draining: _builtins.bool = ...,
         listeners: _abc.Iterable[Global___ListenerAddress] | None = ...,
+        set_aside: Global___SetAside | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["set_aside", b"set_aside"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clean_start", b"clean_start", "directory_ids", b"directory_ids", "draining", b"draining", "full_directory_ids", b"full_directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack", "stalled_directory_ids", b"stalled_directory_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clean_start", b"clean_start", "directory_ids", b"directory_ids", "draining", b"draining", "full_directory_ids", b"full_directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack", "set_aside", b"set_aside", "stalled_directory_ids", b"stalled_directory_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerRecord: _TypeAlias = BrokerRecord  # noqa: Y015
+
+@_typing.final
+class SetAside(_message.Message):
+    """The mark of a broker on a sick machine. It keeps replicating, but others lead, and nothing waits for it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CAUSE_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    SINCE_MS_FIELD_NUMBER: _builtins.int
+    HOLD_MS_FIELD_NUMBER: _builtins.int
+    STANDS_IN_FOR_FIELD_NUMBER: _builtins.int
+    cause: Global___SetAsideCause.ValueType
+    """What is wrong."""
+    reason: _builtins.str
+    """The evidence at the time of the verdict, for people: the links and their ports, or the disk and its flush times."""
+    since_ms: _builtins.int
+    """The time of the verdict, in ms since 1970-01-01 UTC."""
+    hold_ms: _builtins.int
+    """How long the machine must be well before it returns."""
+    @_builtins.property
+    def stands_in_for(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Brokers that are about to stop. This one rejoins the ISRs that would be too small without them."""
+
+    def __init__(
+        self,
+        *,
+        cause: Global___SetAsideCause.ValueType = ...,
+        reason: _builtins.str = ...,
+        since_ms: _builtins.int = ...,
+        hold_ms: _builtins.int = ...,
+        stands_in_for: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "hold_ms", b"hold_ms", "reason", b"reason", "since_ms", b"since_ms", "stands_in_for", b"stands_in_for"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetAside: _TypeAlias = SetAside  # noqa: Y015
+
+@_typing.final
+class SetAsideSwitchRecord(_message.Message):
+    """Switches probes and verdicts off or on for the whole cluster."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DISABLED_FIELD_NUMBER: _builtins.int
+    disabled: _builtins.bool
+    """No broker probes, or is set aside."""
+    def __init__(
+        self,
+        *,
+        disabled: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disabled", b"disabled"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetAsideSwitchRecord: _TypeAlias = SetAsideSwitchRecord  # noqa: Y015
 
 @_typing.final
 class ListenerAddress(_message.Message):

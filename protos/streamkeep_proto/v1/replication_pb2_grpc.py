@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from streamkeep_proto.v1 import replication_pb2 as streamkeep__proto_dot_v1_dot_replication__pb2
+from streamkeep_proto.v1 import vitals_pb2 as streamkeep__proto_dot_v1_dot_vitals__pb2
 
 GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
@@ -45,6 +46,16 @@ class ReplicationServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.FromString,
                 _registered_method=True)
+        self.ProbeRecords = channel.stream_stream(
+                '/streamkeep.v1.ReplicationService/ProbeRecords',
+                request_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                _registered_method=True)
+        self.ProbeCalls = channel.stream_stream(
+                '/streamkeep.v1.ReplicationService/ProbeCalls',
+                request_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                _registered_method=True)
 
 
 class ReplicationServiceServicer:
@@ -67,6 +78,20 @@ class ReplicationServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProbeRecords(self, request_iterator, context):
+        """Answers each probe with a message of the same size. It is opened on the record port, like Replicate.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProbeCalls(self, request_iterator, context):
+        """The same through gRPC. It also replaces ProbeRecords where Replicate would fall back to gRPC.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicationServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -79,6 +104,16 @@ def add_ReplicationServiceServicer_to_server(servicer, server):
                     servicer.HashReplicas,
                     request_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.SerializeToString,
+            ),
+            'ProbeRecords': grpc.stream_stream_rpc_method_handler(
+                    servicer.ProbeRecords,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+            ),
+            'ProbeCalls': grpc.stream_stream_rpc_method_handler(
+                    servicer.ProbeCalls,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -136,6 +171,60 @@ class ReplicationService:
             '/streamkeep.v1.ReplicationService/HashReplicas',
             streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProbeRecords(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/streamkeep.v1.ReplicationService/ProbeRecords',
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProbeCalls(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/streamkeep.v1.ReplicationService/ProbeCalls',
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
+            streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.FromString,
             options,
             channel_credentials,
             insecure,

@@ -9,6 +9,7 @@ COMPATIBILITY. The rules of broker.proto apply.
 from collections import abc as _abc
 from grpc import aio as _aio
 from streamkeep_proto.v1 import replication_pb2 as _replication_pb2
+from streamkeep_proto.v1 import vitals_pb2 as _vitals_pb2
 import abc as _abc_1
 import grpc as _grpc
 import sys
@@ -43,6 +44,10 @@ class ReplicationServiceStub:
     """
     HashReplicas: _grpc.UnaryUnaryMultiCallable[_replication_pb2.HashReplicasRequest, _replication_pb2.HashReplicasResponse]
     """Hashes the contents of replicas, so that they can be compared between brokers."""
+    ProbeRecords: _grpc.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]
+    """Answers each probe with a message of the same size. It is opened on the record port, like Replicate."""
+    ProbeCalls: _grpc.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]
+    """The same through gRPC. It also replaces ProbeRecords where Replicate would fall back to gRPC."""
 
 @_typing.type_check_only
 class ReplicationServiceAsyncStub(ReplicationServiceStub):
@@ -56,6 +61,10 @@ class ReplicationServiceAsyncStub(ReplicationServiceStub):
     """
     HashReplicas: _aio.UnaryUnaryMultiCallable[_replication_pb2.HashReplicasRequest, _replication_pb2.HashReplicasResponse]  # type: ignore[assignment]
     """Hashes the contents of replicas, so that they can be compared between brokers."""
+    ProbeRecords: _aio.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]  # type: ignore[assignment]
+    """Answers each probe with a message of the same size. It is opened on the record port, like Replicate."""
+    ProbeCalls: _aio.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]  # type: ignore[assignment]
+    """The same through gRPC. It also replaces ProbeRecords where Replicate would fall back to gRPC."""
 
 class ReplicationServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, to the brokers that follow partitions it leads."""
@@ -78,5 +87,21 @@ class ReplicationServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_replication_pb2.HashReplicasResponse, _abc.Awaitable[_replication_pb2.HashReplicasResponse]]:
         """Hashes the contents of replicas, so that they can be compared between brokers."""
+
+    @_abc_1.abstractmethod
+    def ProbeRecords(
+        self,
+        request_iterator: _MaybeAsyncIterator[_vitals_pb2.Echo],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_vitals_pb2.Echo], _abc.AsyncIterator[_vitals_pb2.Echo]]:
+        """Answers each probe with a message of the same size. It is opened on the record port, like Replicate."""
+
+    @_abc_1.abstractmethod
+    def ProbeCalls(
+        self,
+        request_iterator: _MaybeAsyncIterator[_vitals_pb2.Echo],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_vitals_pb2.Echo], _abc.AsyncIterator[_vitals_pb2.Echo]]:
+        """The same through gRPC. It also replaces ProbeRecords where Replicate would fall back to gRPC."""
 
 def add_ReplicationServiceServicer_to_server(servicer: ReplicationServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

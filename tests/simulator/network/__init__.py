@@ -16,10 +16,13 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from streamkeep_common.record_network import AVOIDED_S, RECORD_STREAMS, fallback
 from streamkeep_common.seams.messages import parse
-from streamkeep_common.seams.network import RpcError, Service, Status, StreamMethod, UnaryMethod
+from streamkeep_common.seams.network import ClientStream, RpcError, Service, Status, StreamMethod, UnaryMethod
+from streamkeep_common.seams.opening import Openings
 from tests.simulator.network.byte_streams import ClientEnd, SimByteListener
-from tests.simulator.network.connection import Connection
+from tests.simulator.network.connection import KEEPALIVE_S, Connection
+from tests.simulator.network.filters import CALLS, RECORDS, Filter, Path
 from tests.simulator.network.server import SimListener
 from tests.simulator.network.stream import SimClientStream
 from tests.simulator.network.weather import Tap, Weather
@@ -30,8 +33,6 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 CONNECT_TIMEOUT_S = 1.0
-KEEPALIVE_S = 15.0
-"""How long an open connection survives a cut: as the real network's ping and its timeout together."""
 
 
 class Fabric:
@@ -42,6 +43,9 @@ class Fabric:
         self.taps: dict[str, Tap] = {}
         """By the path of a method: who sees each message as it is sent."""
         self.byte_listeners: dict[str, SimByteListener] = {}
+        self.has_record_ports = False
+        """Whether record streams have connections of their own, which fall back to the others' port."""
+        self._filters: list[Filter] = []
         self._loop = loop
         self._rng = rng
         self._trace = trace
@@ -72,16 +76,42 @@ class Fabric:
             self.note("mend", f"{source}>{target}")
             self._resume_all()
 
+    def add_filter(self, added: Filter) -> Filter:
+        """A connection on which it holds a message up for KEEPALIVE_S breaks."""
+        self._filters.append(added)
+        return added
+
+    def remove_filter(self, removed: Filter) -> None:
+        if removed in self._filters:
+            self._filters.remove(removed)
+            self._resume_all()
+
+    def is_filtered(self, path: Path, size: int) -> bool:
+        return any(each.odds >= 1 and each.matches(path, size) for each in self._filters)
+
+    def retransmission_s(self, path: Path, size: int) -> float:
+        lossy = (each for each in self._filters if each.odds < 1 and each.matches(path, size))
+        return sum(each.delay_s(size, self._rng) for each in lossy)
+
+    def may_connect(self, client: str, server: str, port: str) -> bool:
+        """Whether the packets that open a connection get through."""
+        paths = [Path(*ends, client, port, self.time()) for ends in ((client, server), (server, client))]
+        return not any(self.is_cut(each.source, each.target) or self.is_filtered(each, 0) for each in paths)
+
     def heal(self) -> None:
-        """End all cuts."""
+        """End all cuts, and remove all filters."""
         self._cuts.clear()
+        self._filters.clear()
         self.note("heal", "")
         self._resume_all()
 
-    def break_connections(self, one: str, other: str) -> None:
-        """Break all connections between two hosts; both may connect again at once."""
+    def break_connections(self, one: str, other: str, *, port: str = "") -> None:
+        """Break all connections between two hosts, or those to one port; both may connect again at once."""
         for connection in tuple(self._connections):
-            if {connection.client_host, connection.server_host} == {one, other}:
+            if {connection.client_host, connection.server_host} == {one, other} and port in (
+                "",
+                connection.port,
+            ):
                 connection.break_off("connection reset")
 
     def is_cut(self, source: str, target: str) -> bool:
@@ -121,16 +151,17 @@ class Fabric:
     def later(self, delay_s: float, action: Callable[[], None]) -> None:
         self._loop.call_later(delay_s, action, context=self._context)
 
-    def connect(self, process: SimProcess, address: str) -> Connection:
-        connection = Connection(self, process, address)
+    def connect(self, process: SimProcess, address: str, port: str = CALLS) -> Connection:
+        connection = Connection(self, process, address, port)
         self._connections[connection] = None
         self.later(CONNECT_TIMEOUT_S, connection.give_up_connecting)
         return connection
 
-    def connect_bytes(self, address: str) -> ClientEnd:
+    def connect_bytes(self, address: str, *, client: str = "") -> ClientEnd:
+        """Cuts and filters affect the connection if it names its `client` host."""
         if address not in self.byte_listeners:
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"nothing listens on {address}")
-        return self.byte_listeners[address].connect()
+        return self.byte_listeners[address].connect(client)
 
     def forget(self, connection: Connection) -> None:
         self._connections.pop(connection, None)
@@ -159,6 +190,8 @@ class Fabric:
     def _resume_all(self) -> None:
         for connection in tuple(self._connections):
             connection.resume()
+        for listener in self.byte_listeners.values():
+            listener.resume()
 
     def _close_all_of(self, process: SimProcess) -> None:
         self.note("kill", process.name)
@@ -182,9 +215,10 @@ class SimNetwork:
     def __init__(self, fabric: Fabric, process: SimProcess) -> None:
         self._fabric = fabric
         self._process = process
+        self._avoided_until: dict[str, float] = {}
 
     def dial(self, address: str) -> SimChannel:
-        return SimChannel(self._fabric, self._process, address)
+        return SimChannel(self._fabric, self._process, address, self._avoided_until)
 
     async def serve(self, address: str, services: Sequence[Service], tls: None = None) -> SimListener:
         return self._fabric.listen(self._process, address, services)
@@ -196,13 +230,18 @@ class SimNetwork:
 
 
 class SimChannel:
-    """See `seams.Channel`."""
+    """See `seams.Channel`. `avoided_until` has the addresses whose record port is not tried, as in
+    `RecordNetwork`."""
 
-    def __init__(self, fabric: Fabric, process: SimProcess, address: str) -> None:
+    def __init__(
+        self, fabric: Fabric, process: SimProcess, address: str, avoided_until: dict[str, float]
+    ) -> None:
+        self._avoided_until = avoided_until
+        self._openings = Openings()
         self._fabric = fabric
         self._process = process
         self._address = address
-        self._connection: Connection | None = None
+        self._connections: dict[str, Connection] = {}
         self._closed = False
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
@@ -219,17 +258,38 @@ class SimChannel:
             stream.cancel()
         return parse(method.response_type, data, Status.INTERNAL)
 
-    def open(self, method: StreamMethod[Q, R]) -> SimClientStream[Q, R]:
-        return self._open(method)
+    def open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        if self._closed or not self._fabric.has_record_ports or method not in RECORD_STREAMS:
+            return self._open(method)
+        if self._fabric.time() < self._avoided_until.get(self._address, 0.0):
+            return self._open(fallback(method))
+        if self._may_connect(CALLS) and self._may_connect(RECORDS):
+            return self._open(method, RECORDS)
+        return self._openings.start(self._fall_back(method))
+
+    async def _fall_back(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        await asyncio.sleep(CONNECT_TIMEOUT_S)
+        if not self._may_connect(CALLS):  # where the record port is looked up
+            raise RpcError(Status.UNAVAILABLE, f"failed to connect to {self._address}: timed out")
+        if self._may_connect(RECORDS):
+            return self._open(method, RECORDS)
+        self._avoided_until[self._address] = self._fabric.time() + AVOIDED_S
+        return self._open(fallback(method))
+
+    def _may_connect(self, port: str) -> bool:
+        return self._fabric.may_connect(self._process.name, self._address.rpartition(":")[0], port)
 
     async def close(self) -> None:
         self._closed = True
-        if self._connection is not None:
-            self._connection.close_end_of(self._process)
+        self._openings.cancel()
+        for connection in self._connections.values():
+            connection.close_end_of(self._process)
 
-    def _open(self, method: UnaryMethod[Q, R] | StreamMethod[Q, R]) -> SimClientStream[Q, R]:
+    def _open(
+        self, method: UnaryMethod[Q, R] | StreamMethod[Q, R], port: str = CALLS
+    ) -> SimClientStream[Q, R]:
         if self._closed:
             raise RpcError(Status.CANCELLED, "the channel is closed")
-        if self._connection is None or not self._connection.alive:
-            self._connection = self._fabric.connect(self._process, self._address)
-        return self._connection.open(method)
+        if port not in self._connections or not self._connections[port].alive:
+            self._connections[port] = self._fabric.connect(self._process, self._address, port)
+        return self._connections[port].open(method)

@@ -1,7 +1,7 @@
 """Simulated byte streams: the real `ByteListener` on in-memory pipes.
 
 A pipe has a fixed latency and backpressure in both directions, and closes when the server's process is
-killed. Cuts and weather do not affect it.
+killed. Weather does not affect it. Cuts and filters hold up what it carries, if it knows its client's host.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from streamkeep_common.seams.tcp.byte_streams import ByteListener
+from tests.simulator.network.filters import KAFKA, Path
 
 LATENCY_S = 0.001
 WINDOW_BYTES = 64 * 1024
@@ -24,9 +25,13 @@ class SimByteListener(ByteListener):
         fabric.byte_listeners[address] = self
         process.at_kill(self._die)
 
-    def connect(self):
+    def resume(self):
+        for pipe in self._pipes:
+            pipe.resume()
+
+    def connect(self, client):
         self._pipes = [each for each in self._pipes if not each.is_closing()]
-        self._pipes.append(Pipe(self._fabric, self._process, self._process.call(self.accept)))
+        self._pipes.append(Pipe(self._fabric, self._process, self._process.call(self.accept), client))
         return self._pipes[-1].client
 
     async def stop(self, grace_s):
@@ -57,7 +62,10 @@ class ClientEnd:
 class Pipe:
     """The server's `asyncio.Transport`."""
 
-    def __init__(self, fabric, process, protocol):
+    def __init__(self, fabric, process, protocol, client):
+        self._inbound = Path(client, process.name, client, KAFKA, fabric.time())
+        self._outbound = self._inbound._replace(source=process.name, target=client)
+        self._is_held = False
         self.to_server = bytearray()
         self.client = ClientEnd(self)
         self._to_client = bytearray()
@@ -110,20 +118,32 @@ class Pipe:
         self._to_client.clear()
         self.close()
 
+    def resume(self):
+        """Go on after a cut."""
+        if self._is_held:
+            self._is_held = False
+            self._move_soon()
+
+    def _holds(self, path, waiting):
+        is_cut = self._fabric.is_cut(path.source, path.target) or self._fabric.is_filtered(path, len(waiting))
+        self._is_held |= is_cut
+        return is_cut
+
     def _move_soon(self):
         self._fabric.later(LATENCY_S, self._move)
 
     def _move(self):
         if self._is_lost:
             return
-        if self._to_client and (self._client_reads or self._has_client_closed):
+        is_open = not self._holds(self._outbound, self._to_client)
+        if is_open and self._to_client and (self._client_reads or self._has_client_closed):
             self.client.reader.feed_data(bytes(self._to_client))
             self._to_client.clear()
             if self._is_congested:
                 self._is_congested = False
                 self._in_server(self._protocol.resume_writing)
         if self._is_closing:
-            if not self._to_client:
+            if is_open and not self._to_client:
                 self._is_lost = True
                 self.client.reader.feed_eof()
                 self._in_server(lambda: self._protocol.connection_lost(None))
@@ -131,7 +151,7 @@ class Pipe:
             self._in_server(self._deliver)
 
     def _deliver(self):
-        if self._is_closing or not self._server_reads:
+        if self._is_closing or not self._server_reads or self._holds(self._inbound, self.to_server):
             return
         if self.to_server:
             count = min(len(self.to_server), WINDOW_BYTES)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from streamkeep_common.seams.network import CallInfo, RpcError, Status, StreamMethod, UnaryMethod
+from tests.simulator.network.filters import Path
 from tests.simulator.network.stream import SimClientStream, SimServerStream
 from tests.simulator.processes import SimProcess
 
@@ -16,21 +17,30 @@ if TYPE_CHECKING:
 
 Arrive = Callable[[bytes], None]
 
+KEEPALIVE_S = 15.0
+"""How long an open connection survives a cut: as the real network's ping and its timeout together."""
+
 
 class Wire:
-    """Carries actions from host to host, in order, each after its latency. Stands still while cut."""
+    """Carries actions from host to host, in order, each after its latency. Stands still while cut.
 
-    def __init__(self, fabric: Fabric, source: str, target: str) -> None:
+    `on_stuck` is called if a filter holds an action up for KEEPALIVE_S.
+    """
+
+    def __init__(self, fabric: Fabric, path: Path, on_stuck: Callable[[], None]) -> None:
         self._fabric = fabric
-        self._source = source
-        self._target = target
-        self._actions: deque[tuple[float, str, Callable[[], None]]] = deque()
+        self._path = path
+        self._source = path.source
+        self._target = path.target
+        self._on_stuck = on_stuck
+        self._actions: deque[tuple[float, str, Callable[[], None], int]] = deque()
         self._armed = False
 
-    def send(self, label: str, action: Callable[[], None], slowness_s: float = 0.0) -> None:
+    def send(self, label: str, action: Callable[[], None], slowness_s: float = 0.0, size: int = 0) -> None:
         fabric = self._fabric
         slowness_s += fabric.weather.distance_s(self._source, self._target)
-        self._actions.append((fabric.time() + fabric.latency_s() + slowness_s, label, action))
+        slowness_s += fabric.retransmission_s(self._path, size)
+        self._actions.append((fabric.time() + fabric.latency_s() + slowness_s, label, action, size))
         self.resume()
 
     def resume(self) -> None:
@@ -45,8 +55,14 @@ class Wire:
         self._armed = False
         if not self._actions or self._fabric.is_cut(self._source, self._target):
             return
-        if self._actions[0][0] <= self._fabric.time():
-            _, label, action = self._actions.popleft()
+        head = self._actions[0]
+        if self._fabric.is_filtered(self._path, head[3]):
+            self._fabric.later(
+                KEEPALIVE_S, lambda: self._actions and self._actions[0] is head and self._on_stuck()
+            )
+            return
+        if head[0] <= self._fabric.time():
+            _, label, action, _ = self._actions.popleft()
             self._fabric.note("arrive", f"{self._source}>{self._target} {label}")
             action()
         self.resume()
@@ -55,7 +71,8 @@ class Wire:
 class Connection:
     """Made by the client when it is first used. Streams end with it."""
 
-    def __init__(self, fabric: Fabric, client: SimProcess, address: str) -> None:
+    def __init__(self, fabric: Fabric, client: SimProcess, address: str, port: str) -> None:
+        self.port = port
         self.client_host = client.name
         self.server_host = address.rpartition(":")[0]
         self.alive = True
@@ -64,8 +81,10 @@ class Connection:
         self._client = client
         self._server: SimProcess | None = None
         self._address = address
-        self._to_server = Wire(fabric, self.client_host, self.server_host)
-        self._to_client = Wire(fabric, self.server_host, self.client_host)
+        self._to_server, self._to_client = (
+            Wire(fabric, Path(*ends, client.name, port, fabric.time()), self._time_out)
+            for ends in ((self.client_host, self.server_host), (self.server_host, self.client_host))
+        )
         self._client_ends: dict[SimClientStream[Any, Any], None] = {}
         self._server_ends: dict[SimServerStream[Any, Any], None] = {}
 
@@ -129,6 +148,9 @@ class Connection:
         self._fabric.later(delays[0], lambda: self._fail_client(reason))
         self._fabric.later(delays[1], self._fail_server)
 
+    def _time_out(self) -> None:
+        self.break_off("keepalive timed out", at_once=True)
+
     def _tap(self, path: str, source: str, target: str, data: bytes) -> None:
         tap = self._fabric.taps.get(path)
         if tap is not None:
@@ -142,16 +164,18 @@ class Connection:
             if delay_s:
                 self._fabric.later(delay_s, lambda: self._send(wire, label, lambda: arrive(data)))
             else:
-                self._send(wire, label, lambda: arrive(data), slowness_s)
+                self._send(wire, label, lambda: arrive(data), slowness_s, len(data))
         return len(fates)
 
-    def _send(self, wire: Wire, label: str, action: Callable[[], None], slowness_s: float = 0.0) -> None:
+    def _send(
+        self, wire: Wire, label: str, action: Callable[[], None], slowness_s: float = 0.0, size: int = 0
+    ) -> None:
         if self._broken:
             return  # nothing arrives behind what was lost
         if self._fabric.breaks():
             self.break_off("lost")
         else:
-            wire.send(label, action, slowness_s)
+            wire.send(label, action, slowness_s, size)
 
     def _accept(
         self, path: str, client_end: SimClientStream[Any, Any], server_end: SimServerStream[Any, Any]

@@ -13,9 +13,9 @@ LISTENER = {"listeners.kafka.listen": "localhost:9092", "listeners.kafka.protoco
 class SimulatedClient(RawClient):
     """A `RawClient` on a simulated pipe. Its `writer` is a `ClientEnd`."""
 
-    def __init__(self, fabric, address, **options):
+    def __init__(self, fabric, address, *, host="", **options):
         super().__init__(address, **options)
-        self.writer = fabric.connect_bytes(address)
+        self.writer = fabric.connect_bytes(address, client=host)
         self.reader = self.writer.reader
 
     async def close(self):

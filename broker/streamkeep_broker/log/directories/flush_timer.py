@@ -50,6 +50,11 @@ class FlushTimer:
         recent_s = self._longest_s if now_s < self._longest_until else 0.0
         return max(recent_s, now_s - self._began_at) if self._is_running else recent_s
 
+    @property
+    def running_s(self) -> float:
+        """The age of the running flush, or 0 if none is running."""
+        return self._loop.time() - self._began_at if self._is_running else 0.0
+
     def begin(self) -> None:
         """Record that a flush has begun."""
         self._began_at, self._is_running = self._loop.time(), True

@@ -7,6 +7,7 @@ but not their logs.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
@@ -14,6 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.flush_timer import FlushTimer
+from streamkeep_broker.log.directories.flush_times import FlushTimes, Recent
 from streamkeep_broker.log.directories.flusher import Flusher
 from streamkeep_common.seams import Clock, Disk, FileSystem, Workers
 
@@ -49,6 +51,8 @@ class Volume:
         self._on_flush = on_flush
         self.spare_descriptors = spare_descriptors
         self._timers: list[FlushTimer] = []
+        self._loop = asyncio.get_running_loop()
+        self.flush_times = FlushTimes()
         self._late_flushes = 0
         self._flush_workers = [workers.start(f"flush-{file_system.id}") for _ in range(FLUSH_THREADS)]
         self.journal_worker = workers.start(f"journal-{file_system.id}")
@@ -65,6 +69,11 @@ class Volume:
     def flush_delay_s(self) -> float:
         """An estimate of how long a flush currently takes, in seconds."""
         return max(timer.delay_s for timer in self._timers)
+
+    def recent_flushes(self) -> Recent | None:
+        """Return how long the recent flushes took, or None if there were none."""
+        running_s = max(timer.running_s for timer in self._timers)
+        return self.flush_times.recent(self._loop.time(), running_s=running_s)
 
     @property
     def file_system_id(self) -> int:
@@ -111,6 +120,7 @@ class Volume:
             self._apply(LogDirectory.answered)
 
     def flush_took(self, seconds: float) -> None:
+        self.flush_times.add(seconds, self._loop.time())
         self._on_flush(seconds)
 
     def flush_lacks_descriptors(self) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.replication.following.link import Hello, LeaderLink
@@ -59,6 +59,14 @@ class FollowingReplicas:
     def max_lag(self, lane: Lane) -> int:
         """Return the largest known lag, in records, on the live or the catch-up streams, as `lane` says."""
         return max((each.lag for each in self._replicas.values() if each.lane is lane), default=0)
+
+    def caught_up(self) -> Iterator[Partition]:
+        """Yield the partitions whose replicas have caught up with their leaders."""
+        return (partition for partition, each in self._replicas.items() if each.has_caught_up)
+
+    def unreached(self) -> set[int]:
+        """Return the leaders whose latest replication stream failed before anything arrived."""
+        return {key for key, link in self._links.items() if link.stream(Lane.LIVE).is_failing}
 
     def follow(self, partition: Partition, leader_id: int, address: str) -> None:
         """Replicate the partition from its current leader at `address`, unless already doing so.

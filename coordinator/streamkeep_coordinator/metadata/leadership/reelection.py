@@ -101,7 +101,8 @@ class _Reelection:
         lost unflushed data (or 0). The result is cached for other partitions in the same state.
         """
         before = partition.leader_and_isr
-        alike = (rules, partition.replicas, partition.directory_ids, partition.adding_replicas, before)
+        move = partition.adding_replicas, partition.removing_replicas
+        alike = (rules, partition.replicas, partition.directory_ids, move, before)
         try:
             return self._elected[alike]
         except KeyError:

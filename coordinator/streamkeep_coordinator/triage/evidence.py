@@ -1,0 +1,174 @@
+"""Accumulates the brokers' measurements into evidence: which links are broken, and which disks are degraded.
+
+Trouble counts only while it is observed: the brokers concerned send heartbeats, and the lag of their event
+loops does not explain it. All times are in seconds of running time. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from streamkeep_proto.v1.metadata_pb2 import SetAside
+from streamkeep_proto.v1.vitals_pb2 import DiskVitals, LinkVitals, Route, Vitals
+
+COORDINATOR = 0
+"""The target of the links that lead to the active coordinator."""
+
+LEAST_TIMEOUT_S = 3.0
+"""Links get this long even if sessions get less, because they are probed only once a second."""
+NEW_LINK_S = 5.0
+"""The time that the first probe of a broker gets in addition."""
+FORGIVING = 0.2
+"""The rate at which a link that works makes up for having been late, so that loss and flapping add up."""
+
+SLOW_FLUSH_US = 200_000
+SLOW_FACTOR = 10
+SLOW_DISK_S = 3.0
+BUSY_MS = 1_000
+"""A disk that has not flushed for this long adds no evidence."""
+LAG_IN_A_FLUSH = 0.2
+"""The part of a broker's reported lag that can pass before its event loop notices the end of a flush."""
+
+Machine = tuple[str, int]
+
+
+class Patient(NamedTuple):
+    """A broker that is neither fenced nor stopping, with what it last reported, and when."""
+
+    machine: Machine
+    heard_at: float
+    vitals: Vitals
+    mark: SetAside | None = None
+    leaders: int = 0
+
+
+Patients = Mapping[int, Patient]
+
+
+class Link(NamedTuple):
+    """The way from one broker to another, or to the COORDINATOR."""
+
+    source: int
+    target: int
+    route: Route.ValueType
+
+
+class Findings(NamedTuple):
+    """The evidence at one moment."""
+
+    unheard: list[int]
+    """The brokers whose reports are too old to vouch for anything."""
+    doubtful: list[Link]
+    """The links that are late, or have been lately."""
+    broken: list[Link]
+    """Those of them that have been late for too long, and still are."""
+    slow: dict[int, DiskVitals]
+    """The brokers whose slowest disk has been slow for a while."""
+    degraded: dict[int, DiskVitals]
+    """The brokers with a disk that has, for a while, been far slower than it was and than the others are."""
+    ailing: set[int]
+    """The brokers with a disk that is not clearly better than that."""
+
+
+class Evidence:
+    """Keeps the score of each link and disk. `timeout_s` is the session timeout.
+
+    A link is late after a third of the timeout, and broken once it has been late for the other two thirds.
+    """
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = max(timeout_s, LEAST_TIMEOUT_S)
+        self._late_s: dict[Link, float] = {}
+        self._slow_s: dict[int, float] = {}
+        self._degraded_s: dict[int, float] = {}
+        self._now: float | None = None
+
+    def weigh(self, patients: Patients, now: float, *, own_lag_s: float) -> Findings:
+        """Add the time since the last call to the scores. `own_lag_s` is this coordinator's lag."""
+        elapsed_s, self._now = now - (now if self._now is None else self._now), now
+        heard = {key: each for key, each in patients.items() if now - each.heard_at <= self._timeout_s / 2}
+        lags_s = {COORDINATOR: own_lag_s} | {key: each.vitals.lag_ms / 1000 for key, each in heard.items()}
+        doubtful, broken = self._weigh_links(patients, lags_s, elapsed_s)
+        slow, degraded = _slow_disks(heard, margin=1), _degraded_disks(heard, margin=1)
+        self._slow_s = _accumulate(self._slow_s, slow, elapsed_s)
+        self._degraded_s = _accumulate(self._degraded_s, degraded, elapsed_s)
+        return Findings(
+            unheard=[each for each in patients if each not in heard],
+            doubtful=doubtful,
+            broken=broken,
+            slow={key: disk for key, disk in slow.items() if self._slow_s[key] >= SLOW_DISK_S},
+            degraded={key: disk for key, disk in degraded.items() if self._degraded_s[key] >= SLOW_DISK_S},
+            ailing=set(_degraded_disks(heard, margin=2, is_one_enough=True)),
+        )
+
+    def _weigh_links(
+        self, patients: Patients, lags_s: Mapping[int, float], elapsed_s: float
+    ) -> tuple[list[Link], list[Link]]:
+        """Return the doubtful links and the broken ones. `lags_s` has the servers that are heard."""
+        grace_s, limit_s = self._timeout_s / 3, self._timeout_s * 2 / 3
+        waiting = {link: each for link, each in _links(patients) if each.waiting_ms / 1000 >= grace_s}
+        late = [
+            link
+            for link, each in waiting.items()
+            if link.source in lags_s
+            and link.target in lags_s
+            and each.waiting_ms / 1000
+            >= grace_s + lags_s[link.source] + lags_s[link.target] + NEW_LINK_S * each.is_new
+        ]
+        scores = {link: late_s - FORGIVING * elapsed_s for link, late_s in self._late_s.items()}
+        scores |= {link: min(self._late_s.get(link, 0.0) + elapsed_s, limit_s) for link in late}
+        self._late_s = {link: late_s for link, late_s in scores.items() if late_s > 0}
+        doubtful = [link for link in {**waiting, **self._late_s} if _joins(patients, link)]
+        return doubtful, [link for link in late if scores[link] >= limit_s]
+
+
+def _links(patients: Patients) -> Iterator[tuple[Link, LinkVitals]]:
+    for source, patient in patients.items():
+        for each in patient.vitals.links:
+            yield Link(source, each.broker_id, each.route), each
+
+
+def _joins(patients: Patients, link: Link) -> bool:
+    return link.source in patients and (link.target in patients or link.target == COORDINATOR)
+
+
+def _accumulate(
+    known: Mapping[int, float], disks: Mapping[int, DiskVitals], elapsed_s: float
+) -> dict[int, float]:
+    return {key: known.get(key, 0.0) + elapsed_s * (disk.idle_ms < BUSY_MS) for key, disk in disks.items()}
+
+
+def _slow_disks(patients: Patients, *, margin: int, factor: int = 0) -> dict[int, DiskVitals]:
+    """Return each broker's slowest disk, if it is slow and `factor` times slower than it was.
+
+    `margin` divides the limits.
+    """
+    found = {}
+    for broker_id, patient in patients.items():
+        least_us = SLOW_FLUSH_US + LAG_IN_A_FLUSH * 1000 * patient.vitals.lag_ms
+        slow = [
+            each
+            for each in patient.vitals.disks
+            if margin * each.flush_us >= max(least_us, factor * each.usual_flush_us)
+        ]
+        if slow:
+            found[broker_id] = max(slow, key=lambda each: each.flush_us)
+    return found
+
+
+def _degraded_disks(patients: Patients, *, margin: int, is_one_enough: bool = False) -> dict[int, DiskVitals]:
+    """Return the disks that are slow, and far slower than their own past and than most machines' disks."""
+    slow = _slow_disks(patients, margin=margin, factor=SLOW_FACTOR)
+    slowest_us: dict[Machine, int] = {}
+    for patient in patients.values() if slow else ():
+        for each in patient.vitals.disks:
+            # The latest flush counts, because a median is the later to show shared trouble the idler it is.
+            took_us = each.flush_us if is_one_enough else max(each.flush_us, each.latest_flush_us)
+            slowest_us[patient.machine] = max(slowest_us.get(patient.machine, 0), took_us)
+
+    def stands_out(disk: DiskVitals) -> bool:
+        faster = sum(SLOW_FACTOR * each <= margin * disk.flush_us for each in slowest_us.values())
+        return faster > 0 if is_one_enough else 2 * faster > len(slowest_us)
+
+    return {key: disk for key, disk in slow.items() if stands_out(disk)}
