@@ -86,7 +86,7 @@ async def consume(channel: Channel, topic_id: bytes, count: int) -> list[bytes]:
 async def test_acknowledged_records_survive_kill_9_and_the_new_incarnation_has_a_new_epoch(
     tmp_path: Path,
 ) -> None:
-    async with Cluster(tmp_path) as cluster:
+    async with Cluster(tmp_path, cold=True) as cluster:
         broker = cluster.brokers[1]
         topic = await create_topic(cluster, "flights")
         async with dial(broker.address) as channel:
@@ -104,7 +104,7 @@ async def test_acknowledged_records_survive_kill_9_and_the_new_incarnation_has_a
 
 async def test_sigterm_ends_a_busy_broker_in_order_and_in_time(tmp_path: Path) -> None:
     """Exit code 0 says that stopping took less than its two seconds."""
-    async with Cluster(tmp_path) as cluster:
+    async with Cluster(tmp_path, cold=True) as cluster:
         broker = cluster.brokers[1]
         topic = await create_topic(cluster, "flights")
         async with dial(broker.address) as channel:
@@ -128,7 +128,7 @@ async def test_sigterm_ends_a_busy_broker_in_order_and_in_time(tmp_path: Path) -
 
 
 async def test_a_second_process_on_the_same_directory_is_refused_in_one_sentence(tmp_path: Path) -> None:
-    async with Cluster(tmp_path) as cluster:
+    async with Cluster(tmp_path, cold=True) as cluster:
         code, said = await run_broker(cluster, 1, tmp_path / "broker-1")
         assert code == 1
         assert "in use by another process" in said
@@ -136,7 +136,7 @@ async def test_a_second_process_on_the_same_directory_is_refused_in_one_sentence
 
 
 async def test_a_second_process_with_the_same_id_is_refused_and_the_first_goes_on(tmp_path: Path) -> None:
-    async with Cluster(tmp_path) as cluster:
+    async with Cluster(tmp_path, cold=True) as cluster:
         topic = await create_topic(cluster, "flights")
         code, said = await run_broker(cluster, 1, tmp_path / "another")
         assert code == 1
@@ -149,16 +149,16 @@ async def test_a_broker_with_another_clusters_directory_is_refused(tmp_path: Pat
     first, second = tmp_path / "first", tmp_path / "second"
     first.mkdir()
     second.mkdir()
-    async with Cluster(first) as cluster:
+    async with Cluster(first, cold=True) as cluster:
         await cluster.brokers[1].stop()
-    async with Cluster(second, brokers=0) as cluster:
+    async with Cluster(second, brokers=0, cold=True) as cluster:
         code, said = await run_broker(cluster, 1, first / "broker-1")
     assert code == 1
     assert "Connect the broker to its own cluster" in said
 
 
 async def test_garbage_and_plain_http_on_the_port_disturb_nobody(tmp_path: Path) -> None:
-    async with Cluster(tmp_path) as cluster:
+    async with Cluster(tmp_path, cold=True) as cluster:
         topic = await create_topic(cluster, "flights")
         address = cluster.brokers[1].address
         host, _, port = address.rpartition(":")
@@ -175,7 +175,7 @@ async def test_garbage_and_plain_http_on_the_port_disturb_nobody(tmp_path: Path)
 
 
 async def test_metrics_are_served(tmp_path: Path) -> None:
-    async with Cluster(tmp_path, broker_flags={"metrics-listen": "127.0.0.1:0"}) as cluster:
+    async with Cluster(tmp_path, broker_flags={"metrics-listen": "127.0.0.1:0"}, cold=True) as cluster:
         url = f"http://{cluster.brokers[1].ready['metrics']}/metrics"
         text = await asyncio.to_thread(lambda: urllib.request.urlopen(url, timeout=5).read().decode())
         assert "streamkeep_fenced 0.0" in text
@@ -185,7 +185,7 @@ async def test_metrics_are_served(tmp_path: Path) -> None:
 async def test_an_unwritable_directory_is_refused_in_one_sentence(tmp_path: Path) -> None:
     blocked = tmp_path / "file"
     blocked.write_text("not a directory")
-    async with Cluster(tmp_path, brokers=0) as cluster:
+    async with Cluster(tmp_path, brokers=0, cold=True) as cluster:
         code, said = await run_broker(cluster, 1, blocked / "data")
         assert code == 1
         assert "cannot be written" in said

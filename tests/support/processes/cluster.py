@@ -36,6 +36,9 @@ class Cluster:
     With `links` each of them is reached through a proxy, so that any two processes can be cut off from each
     other; without, several coordinators are made a cluster as soon as they have addresses. With `disk_faults`
     the brokers' disks can be made to fill up, to crawl and to hang.
+
+    Under pytest the servers are forks of a preloaded process. Tests of starting and stopping pass `cold` for
+    new interpreters, which benchmarks and trials always get.
     """
 
     def __init__(
@@ -48,7 +51,10 @@ class Cluster:
         broker_flags: Mapping[str, str] | None = None,
         links: Links | None = None,
         disk_faults: bool = False,
+        cold: bool = False,
     ) -> None:
+        is_test = "PYTEST_CURRENT_TEST" in os.environ
+        self._is_forked = is_test and not cold
         self.folder = folder
         self.links = links
         self.coordinators = {
@@ -58,7 +64,7 @@ class Cluster:
             for number in range(1, coordinators + 1)
         }
         # Tests start too many brokers to fill a journal of the default size for each. Benchmarks keep it.
-        small = {"journal-bytes": "1MiB"} if "PYTEST_CURRENT_TEST" in os.environ else {}
+        small = {"journal-bytes": "1MiB"} if is_test else {}
         broker_flags = {**small, **(broker_flags or {})}
         self.brokers = {
             number: self._server(
@@ -166,4 +172,5 @@ class Cluster:
         shipping = ["-m", f"streamkeep_{role}"]
         breakable = ["-m", "tests.support.processes.server_with_faults", role, str(self._routes(name))]
         own = {"id": str(number), directory_flag: str(self.folder / name)}
-        return ServerProcess(breakable if faults else shipping, name, self.folder, {**own, **flags})
+        program = breakable if faults else shipping
+        return ServerProcess(program, name, self.folder, {**own, **flags}, is_forked=self._is_forked)

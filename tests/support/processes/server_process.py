@@ -9,24 +9,75 @@ import asyncio
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from tests.support.ports import reserve_address
-from tests.support.waiting import DEADLINE_S
+from tests.support.processes.fork_server import Fork, ForkServer
+from tests.support.waiting import DEADLINE_S, until
 
 ROOT = Path(__file__).parents[3]
 READY_TIMEOUT_S = 90.0
 LOG_TAIL = 4_000
+_FORKS = ForkServer(
+    ("streamkeep_broker.broker", "streamkeep_coordinator.coordinator", "streamkeep_common.server.main")
+)
+
+
+class _ForkedProcess:
+    """A fork with as much of asyncio's `Process` as a server needs."""
+
+    def __init__(self, fork: Fork, stdout: asyncio.StreamReader) -> None:
+        self._fork, self.stdout = fork, stdout
+        self.pid, self.send_signal = fork.pid, fork.send_signal
+
+    @classmethod
+    async def start(cls, module: str, words: Sequence[str], environment: Mapping[str, str], log: int) -> Self:
+        ours, theirs = socket.socketpair()
+        with theirs:
+            fork = await asyncio.to_thread(
+                _FORKS.start,
+                module,
+                words,
+                cwd=ROOT,
+                environment=environment,
+                stdout=theirs.fileno(),
+                stderr=log,
+            )
+        stdout = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stdout), ours)
+        return cls(fork, stdout)
+
+    @property
+    def returncode(self) -> int | None:
+        return self._fork.wait()
+
+    async def communicate(self) -> None:
+        await self.stdout.read()
+        await until(lambda: self.returncode is not None)
 
 
 class ServerProcess:
-    """It keeps its address over restarts. `program` is what comes after the interpreter, before the flags."""
+    """It keeps its address over restarts. `program` is what comes after the interpreter, before the flags.
 
-    def __init__(self, program: Sequence[str], name: str, folder: Path, flags: Mapping[str, str]) -> None:
+    With `is_forked`, a start without `variables` forks a process that has imported the servers, which takes a
+    fraction of the time.
+    """
+
+    def __init__(
+        self,
+        program: Sequence[str],
+        name: str,
+        folder: Path,
+        flags: Mapping[str, str],
+        *,
+        is_forked: bool = False,
+    ) -> None:
+        self._is_forked = is_forked
         self.name = name
         self.folder = folder
         self.flags = dict(flags)
@@ -35,7 +86,7 @@ class ServerProcess:
         self.address = reserve_address()
         self.ready: dict[str, Any] = {}
         self._program = program
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: asyncio.subprocess.Process | _ForkedProcess | None = None
 
     @property
     def log_path(self) -> Path:
@@ -51,15 +102,7 @@ class ServerProcess:
         flags = {"metrics-listen": "", **self.flags, "listen": self.address, "log-level": "info"}
         arguments = [item for name, value in flags.items() for item in (f"--{name}", value)]
         with self.log_path.open("ab") as log:
-            self._process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                *self._program,
-                *arguments,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                cwd=ROOT,
-                env={**os.environ, **self.variables},
-            )
+            self._process = await self._launch([*self._program, *arguments], log.fileno())
         assert self._process.stdout is not None
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
@@ -69,6 +112,15 @@ class ServerProcess:
         if not line:
             raise AssertionError(f"{self.name} is not ready:\n{self.log_path.read_text()[-LOG_TAIL:]}")
         self.ready = json.loads(line)
+
+    async def _launch(self, words: Sequence[str], log: int) -> asyncio.subprocess.Process | _ForkedProcess:
+        environment = {**os.environ, **self.variables}
+        if self._is_forked and not self.variables:
+            _, module, *rest = words
+            return await _ForkedProcess.start(module, rest, environment, log)
+        return await asyncio.create_subprocess_exec(
+            sys.executable, *words, stdout=subprocess.PIPE, stderr=log, cwd=ROOT, env=environment
+        )
 
     async def stop(self) -> int:
         """SIGTERM; returns the exit code."""

@@ -1,11 +1,4 @@
-"""What the fork server imports once, so that a program does not spend most of its time on imports.
-
-Importing starts no thread and opens no channel, which would not survive a fork.
-"""
-
-import gc
-from importlib import import_module
-from importlib.util import find_spec
+"""What the fork server imports once, so that a program does not spend most of its time on imports."""
 
 MODULES = (
     "streamkeep.blocking",
@@ -35,10 +28,4 @@ MODULES = (
     "sqlalchemy.dialects.sqlite",
     "tests.trials.drills.workers",
     "tests.trials.drills.archive",
-    "tests.trials.drills.programs",
 )
-
-for name in MODULES:
-    if find_spec(name.partition(".")[0]) and find_spec(name):  # Another checkout may lack it.
-        import_module(name)
-gc.freeze()

@@ -1,21 +1,17 @@
 """Runs servers, applications and `streamctl` as processes of their own, from the checkout under test."""
 
-import multiprocessing
 import os
-import runpy
 import signal
-import sys
-import threading
 import time
-from contextlib import suppress
-from importlib import import_module
+
+from tests.support.processes.fork_server import ForkServer
+from tests.trials.drills.preloaded import MODULES
 
 STREAMCTL = "streamctl.entry:main"
 PATIENCE_S = 120
 """How long anything may take before the drill calls it stuck."""
 
-_FORKS = multiprocessing.get_context("forkserver")
-_FORKS.set_forkserver_preload(["tests.trials.drills.preloaded"])
+_FORKS = ForkServer(MODULES)
 
 
 class DrillError(Exception):
@@ -64,11 +60,10 @@ class Program:
     def __init__(self, log, entry, words, home, environment):
         self.name = log.name
         self._files = [log.with_name(f"{log.name}.{each}") for each in ("out", "err")]
-        for each in self._files:
-            each.touch()
-        self._code = None
-        self._process = _FORKS.Process(target=_run, args=(entry, words, home, environment, self._files))
-        self._process.start()
+        with self._files[0].open("ab") as out, self._files[1].open("ab") as err:
+            self._process = _FORKS.start(
+                entry, words, cwd=home, environment=environment, stdout=out.fileno(), stderr=err.fileno()
+            )
 
     @property
     def out(self):
@@ -80,12 +75,7 @@ class Program:
 
     def wait(self, timeout_s=0.0):
         """Return the exit code, or None if it still runs."""
-        if self._code is None:
-            self._process.join(timeout_s)
-            if self._process.exitcode is not None:
-                self._code = self._process.exitcode
-                self._process.close()
-        return self._code
+        return self._process.wait(timeout_s)
 
     @property
     def is_running(self):
@@ -99,30 +89,6 @@ class Program:
 
     def stop(self, number=signal.SIGTERM):
         if self.is_running:
-            with suppress(ProcessLookupError):
-                os.kill(self._process.pid, number)
+            self._process.send_signal(number)
             if self.wait(PATIENCE_S) is None:
                 raise DrillError(f"{self.name} does not end after {number.name}")
-
-
-def _run(entry, words, home, environment, files):
-    os.chdir(home)
-    os.environ.clear()
-    os.environ.update(environment)
-    for descriptor, path in enumerate(files, 1):
-        os.dup2(os.open(path, os.O_WRONLY | os.O_APPEND), descriptor)
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    if "PYTHONPATH" in environment:
-        os.execv(sys.executable, [sys.executable, "-P", "-m", entry, *words])
-    threading.Thread(target=_end_with_the_drill, daemon=True).start()
-    module, _, function = entry.partition(":")
-    sys.argv = [module, *words]
-    if function:
-        getattr(import_module(module), function)()
-    else:
-        runpy.run_module(module, run_name="__main__")
-
-
-def _end_with_the_drill():
-    multiprocessing.parent_process().join()
-    os._exit(1)
