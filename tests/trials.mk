@@ -43,9 +43,9 @@ backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all 
 	$(BIN)/python -m tests.trials.backup $(RECORDS)
 
 # ONLY is alone, careless or pairs. PART is a share such as 2/8. CHECKOUT is another checkout after `make setup`.
-drills: setup ## A shop that uses every feature, through every procedure (ONLY, PART, STEPS, SEED, BROKERS, CHECKOUT)
+drills: setup ## A shop that uses every feature, through every procedure (ONLY, PAIRS_OF, PART, STEPS, SEED, BROKERS, CHECKOUT)
 	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.trials.drills --seed $(or $(SEED),1) $(if $(ONLY),--only $(ONLY)) \
-		$(if $(PART),--part $(PART)) $(if $(STEPS),--steps $(STEPS)) $(if $(BROKERS),--brokers $(BROKERS))
+		$(if $(PAIRS_OF),--pairs-of $(PAIRS_OF)) $(if $(PART),--part $(PART)) $(if $(STEPS),--steps $(STEPS)) $(if $(BROKERS),--brokers $(BROKERS))
 
 growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
 	$(BIN)/python -m tests.trials.growth $(or $(SEED),1)

@@ -27,6 +27,7 @@ def parse():
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--only", choices=SETS, help="one set of walks instead of all")
     choice.add_argument("--steps", help="one walk instead, such as failover+partitions,rebuild")
+    choice.add_argument("--pairs-of", choices=MISTAKES, help="only the pairs that have this procedure")
     parser.add_argument("--part", default="1/1", help="a share of the walks, such as 2/8")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--brokers", type=int, choices=range(1, 6), help="instead of the seed's choice")
@@ -35,6 +36,8 @@ def parse():
     try:
         if options.steps:
             return options, walks.part([walks.parse(options.steps, options.seed, MISTAKES)], options.part)
+        if options.pairs_of:
+            return options, walks.part(walks.pairs(options.seed, MISTAKES, options.pairs_of), options.part)
         sets = [SETS[options.only]] if options.only else SETS.values()
         return options, walks.part(
             [walk for each in sets for walk in each(options.seed, MISTAKES)], options.part

@@ -15,6 +15,13 @@ def test_the_walks_cover_every_ordered_pair(seed):
     assert {each[1] for each in names if each[0] == walks.FIRST} == set(MISTAKES)
 
 
+@pytest.mark.parametrize("procedure", MISTAKES)
+def test_the_walks_of_one_procedure_cover_exactly_its_pairs(procedure):
+    names = [[step.procedure for step in walk.steps] for walk in walks.pairs(1, MISTAKES, procedure)]
+    wanted = [pair for pair in product(MISTAKES, repeat=2) if procedure in pair]
+    assert sorted(pair for each in names for pair in pairwise(each)) == sorted(wanted)
+
+
 def test_a_walk_is_repeated_from_its_line():
     for walk in walks.pairs(1, MISTAKES) + walks.careless(1, MISTAKES):
         seed, steps = (each.partition("=")[2] for each in str(walk).split())

@@ -49,13 +49,16 @@ def careless(seed, mistakes):
     return [Walk(own, (_step(rng, name, mistakes, 3),)) for own, name in seeds]
 
 
-def pairs(seed, mistakes):
+def pairs(seed, mistakes, procedure=None):
     """Walks in which every procedure directly follows every procedure, itself included.
 
-    A walk goes from FIRST to FIRST, in about as many steps as there are procedures.
+    A walk goes from FIRST to FIRST, in about as many steps as there are procedures. With `procedure`, the
+    walks have only the pairs in which it comes first or second.
     """
     rng = random.Random(seed)
     unseen = {name: rng.sample(list(mistakes), len(mistakes)) for name in mistakes}
+    if procedure:
+        unseen = {name: after if name == procedure else [procedure] for name, after in unseen.items()}
     walks = []
     while any(unseen.values()):
         names = [FIRST if unseen.get(FIRST) else max(unseen, key=lambda name: len(unseen[name]))]
