@@ -14,7 +14,7 @@ list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); prin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	test-sdk released-tests clean
+	test-sdk test-postgres test-bucket released-tests clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -105,6 +105,16 @@ ifeq ($(filter-out postgres,$(ONLY)),)
 	POSTGRES_BIN=.servers/postgresql-oldest/bin WRITE_SECONDS=7 $(BIN)/pytest -q -n 2 --dist worksteal tests/connectors/postgres \
 		--ignore tests/connectors/postgres/test_failover.py --ignore tests/connectors/postgres/test_every_await.py
 endif
+
+# With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
+POSTGRES_TESTS := $(patsubst %,tests/connectors/postgres/test_%.py,kills rows types snapshots slots advice drift verify migrations)
+test-postgres: setup ## Run most tests of the PostgreSQL connectors; needs micromamba
+	tests/connectors/servers.sh postgresql
+	WRITE_SECONDS=7 $(BIN)/pytest -n 2 --dist worksteal -q $(POSTGRES_TESTS) tests/connectors/test_django.py
+
+test-bucket: setup ## Check the bucket contract on MinIO; needs micromamba
+	tests/connectors/servers.sh
+	$(BIN)/pytest -q tests/connectors/bucket
 
 kafka-tools: setup ## Run Kafka's tools, kcat and frameworks against the Kafka protocol; needs Java and Maven
 	tests/ecosystem/install.sh

@@ -6,6 +6,7 @@ their time. Work that has no deadlines runs beside them, and gets only the CPU t
 
 from __future__ import annotations
 
+import argparse
 import os
 import shlex
 import signal
@@ -13,9 +14,9 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 STOP_TIMEOUT_S = 60
@@ -32,21 +33,22 @@ class Step:
     is_essential: bool = False
     """If it fails, no further step starts."""
     is_background: bool = False
+    is_extra: bool = False
+    """It does not fit into a plain run's 25 minutes, and runs only by its name or with `all`."""
 
 
 PYTEST = ".venv/bin/pytest --dist worksteal -q --durations 10"
-POSTGRES_TESTS = " ".join(
-    f"tests/connectors/postgres/test_{name}.py"
-    for name in ("kills", "rows", "types", "snapshots", "slots", "advice", "drift", "verify", "migrations")
-)
-DJANGO_TEST = "tests/connectors/test_django.py"
 STEPS = (
     Step("install", ".ci/install", is_essential=True),
     Step("check", "make check", is_essential=True),
     Step("quick", f"{PYTEST} -n auto --suite quick", ("install", "check")),
     # `make kubernetes` then finds every layer in the cache.
     Step(
-        "image", ".venv/bin/python -m tests.trials.kubernetes.image", ("install", "check"), is_background=True
+        "image",
+        ".venv/bin/python -m tests.trials.kubernetes.image",
+        ("install", "check"),
+        is_background=True,
+        is_extra=True,
     ),
     Step("publishing", "make site dist workflows", ("install", "check"), is_background=True),
     # A test in the background can be kept waiting for minutes.
@@ -58,12 +60,11 @@ STEPS = (
     ),
     Step("slow", f"{PYTEST} -n auto --suite slow", ("quick",)),
     Step("released", "make released-tests ONLY=quick", ("slow",)),
-    # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
-    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS} {DJANGO_TEST}", ("released",)),
-    Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),
-    Step("kafka-tools", "make kafka-tools", ("bucket",)),
-    Step("benchmarks", "make trial NAME=benchmarks", ("kafka-tools",)),
-    Step("kubernetes", "make kubernetes", ("benchmarks", "image")),
+    Step("kafka-tools", "make kafka-tools", ("released",)),
+    Step("postgres", "make test-postgres", ("kafka-tools",), is_extra=True),
+    Step("bucket", "make test-bucket", ("postgres",), is_extra=True),
+    Step("benchmarks", "make trial NAME=benchmarks", ("bucket",), is_extra=True),
+    Step("kubernetes", "make kubernetes", ("benchmarks", "image"), is_extra=True),
 )
 
 
@@ -156,5 +157,37 @@ def run(steps: Sequence[Step]) -> int:
     return 128 + signals[0] if signals else int(bool(failed or waiting))
 
 
+def choose(steps: Sequence[Step], names: Collection[str]) -> list[Step]:
+    """Return the named steps. Each still follows those that it followed by way of a step that is left out."""
+    earlier: dict[str, set[str]] = {}
+    for step in steps:
+        earlier[step.name] = set(step.after).union(*(earlier[name] for name in step.after))
+    return [
+        replace(step, after=tuple(name for name in names if name in earlier[step.name]))
+        for step in steps
+        if step.name in names
+    ]
+
+
+def names_to_run(asked: Collection[str]) -> list[str]:
+    if "all" in asked:
+        return [step.name for step in STEPS]
+    return ["install", *asked] if asked else [step.name for step in STEPS if not step.is_extra]
+
+
+def main() -> int:
+    known = ["all", *(step.name for step in STEPS)]
+    parser = argparse.ArgumentParser(prog=".ci/run", description="Run what every change must pass.")
+    parser.add_argument("steps", nargs="*", metavar="STEP", help=f"run these instead: {', '.join(known)}")
+    asked = parser.parse_args().steps
+    if unknown := [name for name in asked if name not in known]:
+        parser.error(f"there is no step {unknown[0]!r}; choose from {', '.join(known)}")
+    names = names_to_run(asked)
+    status = run(choose(STEPS, names))
+    if left_out := [step.name for step in STEPS if step.name not in names]:
+        print(f"not run: {', '.join(left_out)}. `.ci/run STEP` runs one, and `.ci/run all` everything")
+    return status
+
+
 if __name__ == "__main__":
-    sys.exit(run(STEPS))
+    sys.exit(main())

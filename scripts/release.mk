@@ -1,5 +1,5 @@
 # What a release builds and uploads. The workflows in .github/ call these targets.
-.PHONY: site dist chart push check-tag workflows
+.PHONY: site dist chart push kind-image check-tag workflows
 TOOLS   := $(VENV)/publish
 CHART   := deploy/helm/streamkeep
 VERSION  = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
@@ -29,6 +29,10 @@ push: chart ## Build the image, and upload it and the chart; needs docker and he
 	docker build --file deploy/docker/Dockerfile --tag $(REGISTRY)/streamkeep:$(VERSION) .
 	docker push $(REGISTRY)/streamkeep:$(VERSION)
 	helm push dist/streamkeep-*.tgz oci://$(REGISTRY)/charts
+
+kind-image: ## Build the image and load it into a cluster of kind, for `make kubernetes`; needs docker and kind
+	docker build --file deploy/docker/Dockerfile --tag streamkeep:$(VERSION) .
+	kind load docker-image streamkeep:$(VERSION)
 
 check-tag:
 	@test "$$TAG" = "v$(VERSION)" || { echo "the tag is $$TAG, but the version is $(VERSION)"; exit 1; }

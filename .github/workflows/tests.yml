@@ -29,6 +29,43 @@ jobs:
       - run: make released-tests ONLY=quick
       - run: make site
 
+  servers:
+    name: make ${{ matrix.goal }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        goal: [kafka-tools, test-postgres, test-bucket, trial NAME=benchmarks]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+      # As root, for the system's packages and for network namespaces.
+      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.goal }}
+
+  kubernetes:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: azure/setup-helm@v4
+      - uses: helm/kind-action@v1
+        with:
+          cluster_name: kind
+          config: tests/trials/kubernetes/cluster/kind.yaml
+      - run: make kind-image
+      - run: KUBECONFIG="$HOME/.kube/config" make kubernetes
+
   sdk:
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30

@@ -6,7 +6,9 @@ import sys
 
 import psutil
 import pytest
+import yaml
 
+from scripts.ci import STEPS, choose, names_to_run
 from tests.support.console import wait_until
 from tests.support.source import ROOT
 
@@ -46,3 +48,30 @@ def test_an_interrupted_run_lets_its_steps_clean_up_and_leaves_nothing(tmp_path,
     assert run.returncode == 128 + number
     assert "cleaned up" in output and "b started" not in output
     assert not any(child.is_running() for child in children)
+
+
+def test_a_step_that_is_named_runs_alone_after_the_installation():
+    chosen = choose(STEPS, names_to_run(["kubernetes"]))
+    assert {step.name: step.after for step in chosen} == {"install": (), "kubernetes": ("install",)}
+
+
+def test_steps_keep_their_order_when_those_between_them_are_left_out():
+    *_, last = choose(STEPS, names_to_run(["bucket", "quick"]))
+    assert (last.name, set(last.after)) == ("bucket", {"install", "quick"})
+
+
+def test_what_a_plain_run_leaves_out_is_in_all_and_is_a_job_of_the_workflow():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/tests.yml").read_text())["jobs"]
+    commands = {f"make {goal}" for goal in jobs["servers"]["strategy"]["matrix"]["goal"]}
+    commands.add(jobs["kubernetes"]["steps"][-1]["run"].partition(" ")[2])
+    left_out = [step for step in choose(STEPS, names_to_run(["all"])) if step.name not in names_to_run([])]
+    assert {step.name for step in left_out if step.command not in commands} == {"image"}
+    assert "make kubernetes" in {step.command for step in left_out}
+
+
+def test_an_unknown_step_is_refused_before_anything_runs():
+    done = subprocess.run(
+        [sys.executable, "scripts/ci.py", "kafka"], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "kafka-tools" in done.stderr
