@@ -164,6 +164,7 @@ class Coordinator:
 
     def _export_metrics(self, images: Images, quorum: QuorumShell, active_tasks: ActiveTasks) -> None:
         self._metrics.watch_image(lambda: images.committed, lambda: active_tasks.open_sessions)
+        self._metrics.watch_set_aside(lambda: images.committed, lambda: active_tasks.doubts)
         self._metrics.watch_quorum(
             quorum.driver, quorum.membership_manager, role=lambda: quorum.driver.node.role.value
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.server.metrics import Metrics
@@ -10,9 +10,14 @@ from streamkeep_coordinator.consensus import Consensus, QuorumControl
 from streamkeep_coordinator.metadata.health import HealthCounter
 from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind
 from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
+from streamkeep_proto.v1.vitals_pb2 import CLOSED_RECORD_PORT, DOUBTFUL_DISK, DOUBTFUL_LINK, Doubt
 
 COMMIT_BUCKETS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
+
+_CAUSES = {BROKEN_LINK: "broken_link", SLOW_DISK: "slow_disk"}
+_DOUBTS = {DOUBTFUL_LINK: "broken_link", DOUBTFUL_DISK: "slow_disk", CLOSED_RECORD_PORT: "closed_record_port"}
 
 
 class CoordinatorMetrics:
@@ -83,6 +88,30 @@ class CoordinatorMetrics:
         )
         self._watch_members(control)
         self._watch_role(role)
+
+    def watch_set_aside(
+        self, image: Callable[[], ClusterImage], doubts: Callable[[], Sequence[Doubt]]
+    ) -> None:
+        """Register the gauges for the verdicts, and for the trouble that has none."""
+        aside = self._metrics.gauge(
+            "broker_set_aside", "1 while a broker is set aside for this cause.", ["broker", "cause"]
+        )
+        doubted = self._metrics.gauge(
+            "doubts",
+            "Faults for which no broker is set aside. Only the active coordinator knows them.",
+            ["kind"],
+        )
+
+        def refresh() -> None:
+            aside.clear()
+            for broker_id, broker in image().brokers.items():
+                for cause, name in _CAUSES.items():
+                    is_aside = broker.set_aside is not None and broker.set_aside.cause == cause
+                    aside.labels(str(broker_id), name).set(is_aside)
+            for kind, name in _DOUBTS.items():
+                doubted.labels(name).set(sum(each.kind == kind for each in doubts()))
+
+        self._metrics.before_render(refresh)
 
     def _watch_health(self, image: Callable[[], ClusterImage]) -> None:
         counter = HealthCounter()

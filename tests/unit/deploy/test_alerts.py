@@ -36,6 +36,13 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepClusterUneven": {f"streamkeep_cluster_uneven{{{LABELS}}}": "1"},
     "StreamkeepReplicaOffline": {f"streamkeep_offline_replicas{{{LABELS}}}": "1"},
     "StreamkeepBrokerFenced": {f"streamkeep_fenced_brokers{{{LABELS}}}": "1"},
+    "StreamkeepBrokerSetAside": {
+        f'streamkeep_broker_set_aside{{{LABELS}, broker="2", cause="slow_disk"}}': "1",
+        f"streamkeep_active{{{LABELS}}}": "1",
+    },
+    "StreamkeepLinkSilent": {f'streamkeep_peer_silence_seconds{{{LABELS}, peer="broker 2"}}': "60"},
+    "StreamkeepBrokerAdrift": {f"streamkeep_broker_adrift{{{LABELS}}}": "1"},
+    "StreamkeepDiskSlow": {f'streamkeep_doubts{{{LABELS}, kind="slow_disk"}}': "1"},
     "StreamkeepBrokerOverloaded": {f"streamkeep_overloaded{{{LABELS}}}": "1"},
     "StreamkeepEventLoopLate": {f"streamkeep_event_loop_lag_seconds_sum{{{LABELS}}}": "half of the time"},
     "StreamkeepDiskFull": {f'streamkeep_log_dir_state{{{LABELS}, path="/d", state="read_only"}}': "1"},

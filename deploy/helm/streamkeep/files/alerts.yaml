@@ -94,6 +94,27 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "{{ $value }} brokers are down or cut off"}
+  - alert: StreamkeepBrokerSetAside
+    expr: >-
+      max by (namespace, broker, cause) (streamkeep_broker_set_aside and on (namespace, instance) streamkeep_active == 1) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations: {summary: "broker {{ $labels.broker }} is set aside ({{ $labels.cause }}), so its partitions have one copy less"}
+  - alert: StreamkeepLinkSilent
+    expr: max by (namespace, instance, peer) (streamkeep_peer_silence_seconds) > 10
+    for: 1m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"}
+  - alert: StreamkeepBrokerAdrift
+    expr: streamkeep_broker_adrift == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} is running, but cut off from the cluster"}
+  - alert: StreamkeepDiskSlow
+    expr: max by (namespace) (streamkeep_doubts{kind="slow_disk"}) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $value }} brokers have a slow disk that writes still wait for"}
   - alert: StreamkeepBrokerOverloaded
     expr: streamkeep_overloaded == 1
     for: 5m
