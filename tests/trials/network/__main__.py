@@ -3,7 +3,10 @@
 The SDK, librdkafka and Java write, read, commit and run transactions throughout. Each fault hits a machine
 whose coordinator is a standby, and then that of the active one. The table gives each client's longest pause
 in seconds, the rate of writes at the end of the fault, the longest pause after the repair, the seconds until
-the broker was back, and the verdict. Exit code 1 if a record is lost, or service does not resume.
+the broker was back, and the verdict. Before the faults, `idle` measures what probes cost. After them,
+`rollout` restarts every server while a broker is set aside.
+
+Exit code 1 if a record is lost, service does not resume, a healthy broker is blamed, or the rollout hangs.
 """
 
 import argparse
@@ -23,10 +26,12 @@ from tests.trials.network.faults import FAULTS, others
 from tests.trials.network.kafka_servers import Kafka
 from tests.trials.network.load import Load
 from tests.trials.network.machines import Machines, isolate
+from tests.trials.network.procedures import ROLLOUT_FAULTS, measure_idle_cost, roll_with_a_broker_aside
 from tests.trials.network.rounds import Rounds
 from tests.trials.network.servers import Streamkeep
 
 ROLES = ("standby", "active")
+PARTS = ("idle", *FAULTS, "rollout")
 
 
 def parse_arguments():
@@ -42,7 +47,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(
         description=__doc__, epilog=f"faults:\n{faults}", formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("--only", type=some_of([*FAULTS]), default=[*FAULTS], help="faults, with commas")
+    parser.add_argument("--only", type=some_of(PARTS), default=PARTS, help="faults, idle or rollout")
     parser.add_argument("--roles", type=some_of(ROLES), help="standby, active or both; Kafka gets the first")
     parser.add_argument("--clients", type=some_of(Streamkeep.CLIENTS), help="sdk, librdkafka, java")
     parser.add_argument("--peer", choices=["kafka"], help="run the faults against Kafka instead")
@@ -52,8 +57,11 @@ def parse_arguments():
 
 async def inflict_faults(arguments, cluster, load, rounds):
     findings = []
-    names = [name for name in arguments.only if FAULTS[name].suits_kafka or not arguments.peer]
-    print(report.heading(load.clients))
+    names = [
+        name for name in arguments.only if name in FAULTS and (FAULTS[name].suits_kafka or not arguments.peer)
+    ]
+    if names:
+        print(report.heading(load.clients))
     for turn, name in enumerate(names):
         for role in arguments.roles or (ROLES[:1] if arguments.peer else ROLES):
             active = await cluster.active()
@@ -70,9 +78,13 @@ async def run(arguments, machines):
     try:
         await cluster.start()
         await load.create_topics()
+        if "idle" in arguments.only and not arguments.peer:
+            await measure_idle_cost(cluster)
         await load.start()
         await rounds.recover()
         findings = await inflict_faults(arguments, cluster, load, rounds)
+        for name in ROLLOUT_FAULTS if "rollout" in arguments.only and not arguments.peer else ():
+            await roll_with_a_broker_aside(name, machines, cluster, load, rounds)
         records, losses = await load.verify()
     finally:
         await cluster.close()
@@ -86,6 +98,7 @@ def main():
     isolate()
     sys.stdout.reconfigure(line_buffering=True)
     logging.disable(logging.WARNING)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     folder = Path(tempfile.mkdtemp(prefix="streamkeep-network-"))
     try:

@@ -25,6 +25,8 @@ class Fault(NamedTuple):
     """Takes the victim's number. It may run until it is cancelled."""
     description: str
     suits_kafka: bool = True
+    is_one_link: bool = False
+    """Whether only the link to the first of the other machines is hit, so that either end may be blamed."""
 
 
 def others(victim):
@@ -88,9 +90,9 @@ FAULTS = {
         drop(inbound=f"tcp dport {RECORD_PORT}"), "they cannot reach its record port", suits_kafka=False
     ),
     "large-packets": Fault(drop_both_ways("meta length > 1200"), "large packets are dropped"),
-    "one-link": Fault(drop_both_ways(peers=1), "cut off from one machine"),
+    "one-link": Fault(drop_both_ways(peers=1), "cut off from one machine", is_one_link=True),
     "lossy": Fault(drop_both_ways("numgen random mod 100 < 30"), "loses 30% of its packets"),
-    "flapping": Fault(flap, f"one link goes down and up every {FLAP_S} s"),
+    "flapping": Fault(flap, f"one link goes down and up every {FLAP_S} s", is_one_link=True),
     "coordinators": Fault(drop_both_ways(f"tcp dport {COORDINATOR_PORT}"), "cut off from the coordinators"),
     "isolated": Fault(drop_both_ways(), "cut off from both machines"),
     "slow-disk": Fault(delay_flushes(SLOW_S), f"flushes take {SLOW_S} s"),

@@ -1,6 +1,9 @@
 """Prints the trial's table, and says which promises a round has broken."""
 
+from tests.trials.network.faults import FAULTS, others
+from tests.trials.network.machines import host
 from tests.trials.network.rounds import MAX_FAULT_S
+from tests.trials.network.servers import SET_ASIDE
 
 TARGET_S = 10.0
 
@@ -30,10 +33,14 @@ def row(outcome, clients):
 
 def findings(outcome):
     where = f"{outcome.fault} on machine {outcome.victim}"
+    suspects = [outcome.victim, *others(outcome.victim)[: FAULTS[outcome.fault].is_one_link]]
     if not outcome.has_resumed:
         yield f"{where}: service did not resume within {MAX_FAULT_S:.0f} s"
-    if outcome.return_s is None and not outcome.health:
-        yield f"{where}: a broker is set aside, but health does not say so"
+    for number, verdict in outcome.verdicts:
+        if number not in suspects:
+            yield f"{where}: the healthy broker {number} was {verdict}"
+        if verdict == SET_ASIDE and not any(host(number) in line for line in outcome.health):
+            yield f"{where}: broker {number} was set aside, but health does not name its machine"
 
 
 def _longest(outcome, client):

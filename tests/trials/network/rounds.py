@@ -7,12 +7,15 @@ from dataclasses import dataclass, field
 from streamkeep_common.tasks import cancel_and_wait
 from tests.support.waiting import DEADLINE_S
 from tests.trials.network.faults import FAULTS
+from tests.trials.network.servers import SET_ASIDE
 
 MIN_FAULT_S, MAX_FAULT_S = 14.0, 60.0
 STEADY_S = 4.0
 """Service has resumed once no lane has paused for PAUSE_S during this long."""
 PAUSE_S = 2.0
 LOOK_S = 0.5
+HEALING_S = 6.0
+"""After this long, the probes have noticed a repair, so a broker that is taken back stays."""
 
 
 @dataclass
@@ -35,8 +38,11 @@ class Outcome:
 
 
 class Rounds:
+    """A broker takes 30 s to return by itself, so that is awaited only once for links and once for disks."""
+
     def __init__(self, machines, cluster, load):
         self._machines, self._cluster, self._load = machines, cluster, load
+        self._has_returned = set()
 
     async def run(self, name, role, victim):
         outcome = Outcome(name, role, victim)
@@ -54,7 +60,11 @@ class Rounds:
             for result in await cancel_and_wait(*tasks):
                 if isinstance(result, Exception):
                     raise result
-        await self._repair(outcome)
+        part, repaired_s = "disk" if name.endswith("-disk") else "link", time.perf_counter()
+        outcome.return_s = await self.repair(awaits_return=part not in self._has_returned)
+        if any(verdict == SET_ASIDE for _, verdict in outcome.verdicts):
+            self._has_returned.add(part)
+        outcome.pause_after_s = max(self._load.pauses(repaired_s).values())
         return outcome
 
     async def until_steady(self, within_s=DEADLINE_S):
@@ -71,15 +81,20 @@ class Rounds:
         await asyncio.sleep(STEADY_S)
         assert await self.until_steady(), "the clients have not recovered"
 
-    async def _repair(self, outcome):
+    async def repair(self, *, awaits_return):
+        """Return how long the cluster took to rely on all brokers again, or None if one was taken back."""
         self._machines.repair()
-        repaired_s = time.perf_counter()
-        async with asyncio.timeout(DEADLINE_S):
-            while await self._cluster.verdicts():
-                await asyncio.sleep(LOOK_S)
-        outcome.return_s = time.perf_counter() - repaired_s
+        repaired_s, is_cleared = time.perf_counter(), False
+        while verdicts := await self._cluster.verdicts():
+            waited_s = time.perf_counter() - repaired_s
+            assert waited_s < DEADLINE_S, f"brokers have not returned after the repair: {verdicts}"
+            if not awaits_return and waited_s > HEALING_S and SET_ASIDE in verdicts.values():
+                await self._cluster.take_back()
+                is_cleared = True
+            await asyncio.sleep(LOOK_S)
+        return_s = None if is_cleared else time.perf_counter() - repaired_s
         await self.recover()
-        outcome.pause_after_s = max(self._load.pauses(repaired_s).values())
+        return return_s
 
     async def _note_verdicts(self, outcome, began_s):
         while True:

@@ -24,6 +24,7 @@ from tests.trials.network.machines import (
 BOOTSTRAP = addresses(COORDINATOR_PORT)
 PORTS = {"coordinator": COORDINATOR_PORT, "broker": BROKER_PORT}
 METRICS_PORT_OFFSET = 8
+SET_ASIDE = "set aside"
 
 _SECURITY = """tls_certificate_file = "{folder}/server.crt"
 tls_key_file = "{folder}/server.key"
@@ -70,18 +71,18 @@ class Streamkeep:
     async def close(self):
         await self.admin.close()
 
-    def start_server(self, role, number, *flags):
+    def start_server(self, role, number):
         address, port = host(number), PORTS[role]
         command = [self._streamctl, role, "run", "--config", str(self._write_settings(number))]
         command += ["--id", str(number), "--listen", f"{address}:{port}"]
-        command += ["--metrics-listen", f"{address}:{port + METRICS_PORT_OFFSET}", *flags]
+        command += ["--metrics-listen", f"{address}:{port + METRICS_PORT_OFFSET}"]
         self.processes[role, number] = self._machines.start(number, f"{role}-{number}", command)
 
-    async def restart(self, role, number, *flags):
+    async def restart(self, role, number):
         process = self.processes[role, number]
         process.terminate()
         assert await asyncio.to_thread(process.wait, 60) == 0, f"{role} {number} did not stop cleanly"
-        self.start_server(role, number, *flags)
+        self.start_server(role, number)
 
     async def active(self):
         """Return the machine of the active coordinator."""
@@ -90,13 +91,16 @@ class Streamkeep:
     async def verdicts(self):
         """Return what the cluster has concluded about each broker that it does not rely on."""
         brokers = (await self.admin.describe_cluster()).brokers
-        found = {each.broker_id: "set aside" for each in brokers if getattr(each, "set_aside", "")}
+        found = {each.broker_id: SET_ASIDE for each in brokers if each.HasField("set_aside")}
         found |= {each.broker_id: "fenced" for each in brokers if each.fenced}
         if unmarked := [number for number in NUMBERS if number not in found]:
             for number, dirs in (await self.admin.describe_all_log_dirs(unmarked)).items():
                 if isinstance(dirs, list) and dirs[0].state != ONLINE:
                     found[number] = LogDirState.Name(dirs[0].state).lower()
         return found
+
+    async def take_back(self):
+        await self.admin.alter_set_aside(take_back=NUMBERS)
 
     async def health(self):
         """Return what `streamctl cluster health` says about servers and disks."""
@@ -107,7 +111,7 @@ class Streamkeep:
         return [
             f"{each['kind']} {each['name']}: {each['problem']}"
             for each in (*report["problems"], *report["notices"])
-            if each["kind"] in ("quorum", "coordinator", "broker", "log-dir", "link")
+            if each["kind"] in ("quorum", "coordinator", "broker", "log-dir", "link", "disk")
         ]
 
     async def settle(self):

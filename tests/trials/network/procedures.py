@@ -1,0 +1,72 @@
+"""Measures what probes cost, and runs a rolling restart while a broker is set aside."""
+
+import asyncio
+import os
+import time
+from pathlib import Path
+
+from tests.support.waiting import eventually
+from tests.trials.network.faults import FAULTS, others
+from tests.trials.network.machines import NUMBERS
+from tests.trials.network.servers import PORTS, SET_ASIDE
+
+PROBING_S, RESTING_S = 60, 20
+"""Probes replace their connections once a minute, which belongs to their cost."""
+TARGET_SHARE = 0.01
+ROLLOUT_FAULTS = ("slow-disk", "request-port")
+"""Faults with which the broker can still catch up."""
+
+
+async def measure_idle_cost(cluster):
+    """Print the processor time of idle servers, with and without probes."""
+    probing = await _shares_of_a_core(cluster, PROBING_S)
+    await cluster.admin.alter_set_aside(enabled=False)
+    resting = await _shares_of_a_core(cluster, RESTING_S)
+    await cluster.admin.alter_set_aside(enabled=True)
+    for role in PORTS:
+        on, off = max(((probing[role, each], resting[role, each]) for each in NUMBERS), key=_difference)
+        target = f" (target: {TARGET_SHARE:.0%})" if role == "broker" else ""
+        print(
+            f"probes cost an idle {role} {on - off:.2%} of a core{target}: {on:.2%} with, {off:.2%} without"
+        )
+
+
+async def roll_with_a_broker_aside(name, machines, cluster, load, rounds):
+    """Restart every server as the runbook says, while a fault lasts."""
+    victim = others(await cluster.active())[0]
+    await FAULTS[name].inflict(machines, victim)
+
+    async def is_aside():
+        assert (await cluster.verdicts()).get(victim) == SET_ASIDE, f"{name} has not set {victim} aside"
+
+    await eventually(is_aside)
+    assert await rounds.until_steady(), f"service has not resumed with {name}"
+    began_s = time.perf_counter()
+    for role in PORTS:
+        for number in NUMBERS:
+            await cluster.restart(role, number)
+            done = await cluster.streamctl("cluster", "health", "--wait", "--timeout", "300")
+            assert not done.returncode, (
+                f"the rollout hangs after {role} {number}:\n{done.stdout}{done.stderr}"
+            )
+    assert await rounds.until_steady(), "service has not resumed after the rollout"
+    took_s, pause_s = time.perf_counter() - began_s, max(load.pauses(began_s).values())
+    await is_aside()
+    print(f"a rolling restart with {name} on machine {victim}: {took_s:.0f} s, longest pause {pause_s:.1f} s")
+    await rounds.repair(awaits_return=False)
+
+
+async def _shares_of_a_core(cluster, seconds):
+    await asyncio.sleep(3)
+    before = {key: _processor_s(each.pid) for key, each in cluster.processes.items()}
+    await asyncio.sleep(seconds)
+    return {key: (_processor_s(each.pid) - before[key]) / seconds for key, each in cluster.processes.items()}
+
+
+def _processor_s(pid):
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def _difference(pair):
+    return pair[0] - pair[1]
