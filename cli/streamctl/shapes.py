@@ -613,6 +613,7 @@ SHAPES: Mapping[str, Shape] = {
     "broker log-dirs": [{"broker": "number", **_LOG_DIR}],
     "broker drain": [_MOVE],
     "broker decommission": [_MOVE],
+    "broker take-back": {"taken_back": ["number"]},
     "quorum status": _QUORUM,
     "quorum add": _QUORUM,
     "quorum remove": _QUORUM,
@@ -624,6 +625,11 @@ SHAPES: Mapping[str, Shape] = {
         "risks": [{"setting": "text", "effect": "text", "count": "number", "topics": ["text"]}],
     },
     "cluster rebalance": [_MOVE],
+    "cluster set-aside": {
+        "enabled": "flag",
+        "brokers": [{"id": "number", "cause": "text", "reason": "text", "since_ms": "number"}],
+        "taken_back": ["number"],
+    },
     "cluster describe": {
         "cluster_id": "text",
         "cluster_epoch": "number",

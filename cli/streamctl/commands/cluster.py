@@ -9,8 +9,10 @@ import click
 
 from streamctl.commands.defaults import defaults
 from streamctl.commands.rebalance.command import rebalance
+from streamctl.commands.set_aside import set_aside
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation
+from streamctl.reports.set_aside import state_text
 from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
@@ -35,6 +37,7 @@ def cluster() -> None:
 
 cluster.add_command(defaults)
 cluster.add_command(rebalance)
+cluster.add_command(set_aside)
 
 
 @cluster.command(cls=WatchedCommand)
@@ -109,7 +112,7 @@ def _tables(found: DescribeClusterResponse, quorum: DescribeQuorumResponse) -> l
         (
             b.broker_id,
             b.address,
-            "fenced" if b.fenced else "up",
+            state_text(b),
             b.broker_epoch,
             b.rack or None,
             b.version or None,
@@ -228,11 +231,13 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
     storage, and consumer groups that are over a minute behind and whose lag is growing.
 
     It also reports what stays until somebody acts: failed connectors, mirror links that do not copy, hanging
-    transactions and rack violations. --wait lists these, but neither waits nor fails for them.
+    transactions, rack violations and brokers that are set aside. --wait lists these, but neither waits nor
+    fails for them. It does wait until a broker that is set aside has caught up.
 
     Notices do not change the exit code: dead letters, topics that a transaction has blocked for 10 s, groups
-    that do not commit, unfinished restores, rejected TLS files, partitions that you may not describe and an
-    uneven cluster. They go to stderr, or under `notices` in JSON.
+    that do not commit, unfinished restores, rejected TLS files, partitions that you may not describe, an
+    uneven cluster, and broken links and slow disks for which no broker is set aside. They go to stderr, or
+    under `notices` in JSON.
 
     \b
     streamctl cluster health || send-alert

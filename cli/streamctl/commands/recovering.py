@@ -9,6 +9,7 @@ from streamctl.commands.partition.moves import POLL_S
 from streamctl.reports.catch_up import MEASURE_S, Awaited, CatchUp
 from streamctl.reports.health import check_health
 from streamctl.reports.problems import Problem, passing
+from streamctl.reports.set_aside import StandIns
 from streamctl.ui.progress import show_progress
 from streamkeep import StreamkeepError
 from streamkeep_common.progress import ProgressDeadline
@@ -25,10 +26,11 @@ async def until_healthy(cluster: Cluster, *, timeout_s: float) -> list[Problem]:
     measure_s = clock.monotonic()
     end_s, catch_up = measure_s + timeout_s, CatchUp(cluster, ProgressDeadline(timeout_s, clock))
     awaited: list[Awaited] = []
+    stand_ins = StandIns(cluster)
     with show_progress("catching up") as report:
         while True:
             try:
-                if not passing(found := await check_health(cluster)):
+                if not passing(found := await stand_ins.review(await check_health(cluster))):
                     return found
                 if clock.monotonic() > end_s:
                     break

@@ -16,6 +16,7 @@ from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, ra
 from streamctl.console.rendering import number_text, plural
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
 from streamctl.reports.problems import Problem, faults, notices
+from streamctl.reports.set_aside import SET_ASIDE
 from streamctl.reports.table import Table
 from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
@@ -61,7 +62,9 @@ class Finding(NamedTuple):
 
 def findings(snapshot: Snapshot) -> list[Finding]:
     """Return the cluster's problems, with one sentence for all partitions in the same state."""
-    servers = [_of_server(each) for each in snapshot.problems if each.kind != "partition"]
+    servers = [
+        _of_sickness(each) or _of_server(each) for each in snapshot.problems if each.kind != "partition"
+    ]
     behind = [each for each in furthest_behind(snapshot.groups.values()) if each.is_falling_behind]
     losing = _of_groups([each for each in behind if each.loses_ground], "warn", "falling behind")
     stuck = _of_groups([each for each in behind if not each.loses_ground], "idle", "stuck")
@@ -95,6 +98,15 @@ def _of_workloads(problems: Sequence[Problem], noun: str) -> Iterator[Finding]:
             yield Finding(
                 tone, f"There are {plural(len(own), f'{kind} {noun}')} in all.", overview, "View all"
             )
+
+
+def _of_sickness(problem: Problem) -> Finding | None:
+    text = problem.problem
+    if problem.kind in ("link", "disk"):
+        return Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/cluster", "Cluster")
+    if text.startswith(SET_ASIDE):
+        return Finding("warn", f"Broker {problem.name} is {text}.", "/cluster", "Cluster")
+    return None
 
 
 def _of_server(problem: Problem) -> Finding:

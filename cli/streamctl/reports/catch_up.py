@@ -158,4 +158,6 @@ class CatchUp:
             return "is registered, but does not respond or has not opened the replica"
         if awaited.leader not in held or copy is None:
             return f"is up, but the leader, broker {awaited.leader}, does not respond"
-        return copy.state(awaited.leader, self._now_s())
+        state = copy.state(awaited.leader, self._now_s())
+        reason = next(each.set_aside.reason for each in brokers if each.broker_id == awaited.broker)
+        return f"is set aside ({reason}) and {state}" if reason else state

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.set_aside import doubt_problems
 from streamctl.text import counted
 from streamkeep import StreamkeepError
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
@@ -35,7 +36,7 @@ async def unseen_problems(
     roles = [role for role, (_, ids) in asked.items() if ids]
     answers = await asyncio.gather(*(ask(ids) for ask, ids in asked.values() if ids))
     files = [each for role, found in zip(roles, answers, strict=True) for each in of_files(role, found)]
-    return [*of_counts(described, topics), *files]
+    return [*of_counts(described, topics), *await doubt_problems(cluster, described), *files]
 
 
 def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -> Iterator[Problem]:

@@ -22,7 +22,7 @@ from typing import Literal, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from streamkeep._cluster.client import Client, client_for
+from streamkeep._cluster.client import BROKER_TIMEOUT_S, Client, client_for
 from streamkeep._cluster.cluster_view import TopicView
 from streamkeep._cluster.coordinators import Target
 from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
@@ -92,6 +92,7 @@ from streamkeep_common.errors import (
     ClusterMismatchError,
     GroupLoadingError,
     InvalidTransactionStateError,
+    NoQuorumError,
     StreamkeepError,
     TransactionHostUnavailableError,
     UnavailableError,
@@ -145,6 +146,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     PREFERRED,
     UNCLEAN,
     AddPartitionsRequest,
+    AlterSetAsideRequest,
+    AlterSetAsideResponse,
     AlterTopicDefaultsRequest,
     AlterTopicDefaultsResponse,
     AlterTopicSettings,
@@ -216,6 +219,7 @@ from streamkeep_proto.v1.transactions_pb2 import (
     WriteMarkersRequest,
     WriteMarkersResponse,
 )
+from streamkeep_proto.v1.vitals_pb2 import Doubt
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -1243,6 +1247,32 @@ class ClusterAdmin:
         until `empty_broker` moves them. Raises UnknownBrokerError."""
         request = DrainBrokerRequest(broker_id=broker_id, draining=draining, validate_only=validate_only)
         return await self._ask(Target.ACTIVE, methods.DRAIN_BROKER, request)
+
+    async def alter_set_aside(
+        self, *, take_back: Iterable[int] = (), enabled: bool | None = None, validate_only: bool = False
+    ) -> AlterSetAsideResponse:
+        """Take back brokers that are set aside, or switch setting brokers aside off or on.
+
+        The other shards of a broker's machine return with it, and a machine that is still sick is set aside
+        again. `enabled=False` takes all brokers back. Raises UnknownBrokerError, or UnsupportedFeatureError
+        below feature level 19.
+        """
+        request = AlterSetAsideRequest(take_back=take_back, validate_only=validate_only)
+        if enabled is not None:
+            request.disabled = not enabled
+        return await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
+
+    async def list_doubts(self) -> list[Doubt]:
+        """Return the broken links, slow disks and closed record ports for which no broker is set aside.
+
+        Only the active coordinator knows them, so this fails while it cannot be reached.
+        """
+        active = [each.address for each in (await self.describe_cluster()).coordinators if each.active]
+        if not active:
+            raise NoQuorumError("no coordinator is active")
+        request, timeout_s = DescribeClusterRequest(), min(self._timeout_s, BROKER_TIMEOUT_S)
+        ask = self._client.coordinators.ask_one
+        return list((await ask(active[0], methods.DESCRIBE_CLUSTER, request, timeout_s=timeout_s)).doubts)
 
     async def remove_broker(self, broker_id: int, *, validate_only: bool = False) -> None:
         """Unregister a broker that is stopped and has no replicas.

@@ -105,6 +105,8 @@ class Admin(Handle):
     cancel_reassignments = _blocking(AsyncioAdmin.cancel_reassignments)
     list_reassignments = _blocking(AsyncioAdmin.list_reassignments)
     elect_leaders = _blocking(AsyncioAdmin.elect_leaders)
+    alter_set_aside = _blocking(AsyncioAdmin.alter_set_aside)
+    list_doubts = _blocking(AsyncioAdmin.list_doubts)
     drain_broker = _blocking(AsyncioAdmin.drain_broker)
     remove_broker = _blocking(AsyncioAdmin.remove_broker)
 

@@ -205,6 +205,7 @@ ASKING = {
     "cluster features": "",
     "cluster health": "",
     "cluster rebalance": "--yes",
+    "cluster set-aside": "off",
     "cluster upgrade": "",
     "quorum add": "4 localhost:1",
     "quorum remove": "3 --yes",
@@ -218,6 +219,7 @@ ASKING = {
     "broker drain": "1",
     "broker list": "",
     "broker log-dirs": "",
+    "broker take-back": "1",
     "broker undrain": "1",
 }
 """Every command that asks a cluster something, with what it needs."""

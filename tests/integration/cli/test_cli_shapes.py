@@ -33,6 +33,8 @@ CALLS = {
     "cluster describe": [],
     "cluster health": ["--wait"],
     "cluster features": [],
+    "cluster set-aside": ["on"],
+    "broker take-back": ["1"],
     "cluster upgrade": ["--dry-run"],
     "bench produce": ["form", "--records", "1500"],
     "bench consume": ["form"],

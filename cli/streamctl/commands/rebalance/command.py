@@ -75,6 +75,7 @@ def rebalance(
 
 def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
     from streamctl.commands.partition.planned import plan_summary, plan_table
+    from streamctl.reports.set_aside import set_aside_ids
 
     moves = proposal.planned_moves()
     tables = [plan_table(moves)] if moves else []
@@ -85,6 +86,8 @@ def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
         note(f"Already being moved, and counted at the target: {counted(len(proposal.begun), 'partition')}.")
     if moves:
         note(plan_summary(moves, is_dry=is_dry))
+    elif set_aside_ids(proposal.cluster.brokers):
+        note("There is nothing to move among the other brokers.")
     elif not proposal.begun:
         note("The cluster is as even as its racks allow; there is nothing to move.")
 

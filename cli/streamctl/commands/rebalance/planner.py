@@ -95,11 +95,14 @@ def plan_drain(
     drained: int,
     live: Collection[int],
     room: Room,
+    *,
+    aside: Collection[int] = (),
 ) -> list[Move]:
     """Return the moves that empty a drained broker, and count them in `room`.
 
     A partition whose replica no live broker can take keeps its replicas, unless that one is spare. A replica
-    waits for a broker that is down only if its rack needs it, and no copy is missing already.
+    waits for a broker that is down only if its rack needs it, and no copy is missing already. The brokers
+    that are set `aside` get only what no other can take.
     """
     racks = Racks(brokers)
     layout = Layout(racks, partitions, [each.replicas for each in partitions])
@@ -108,8 +111,8 @@ def plan_drain(
     for at in sorted(layout.held[drained], key=lambda each: -partitions[each].size_bytes):
         partition = partitions[at]
 
-        def cost(new: int, size_bytes: int = partition.size_bytes) -> tuple[bool, bool]:
-            return new not in live, not room.fits(new, size_bytes)
+        def cost(new: int, size_bytes: int = partition.size_bytes) -> tuple[bool, ...]:
+            return new not in live, not room.fits(new, size_bytes), new in aside
 
         has_heir = any(each in live and each not in partition.replicas for each in members)
         _vacate(layout, at, drained, members if has_heir else (), cost)

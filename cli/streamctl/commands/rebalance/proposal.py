@@ -14,6 +14,7 @@ from streamctl.commands.rebalance.planner import Move, plan, plan_drain
 from streamctl.commands.rebalance.room import Key, Room
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.balance import target_replicas
+from streamctl.reports.set_aside import set_aside_ids
 from streamctl.reports.table import Table
 from streamctl.text import brokers_text, counted, size_text
 from streamctl.ui.output import note
@@ -54,7 +55,8 @@ class Proposal:
     def is_premature(self) -> bool:
         """Whether the coordinator is about to move an internal topic's replicas, which outdates the plan."""
         live = [each for each in self.cluster.brokers if not (each.fenced or each.draining)]
-        available = {each.broker_id: each for each in live if self.room.is_writable(each.broker_id)}
+        sound = [each for each in live if not each.HasField("set_aside")]
+        available = {each.broker_id: each for each in sound if self.room.is_writable(each.broker_id)}
         racks, factors = Racks(self.cluster.brokers), Counter[str]()
         for each in (it for it in self.partitions if it.is_internal):
             if racks.crowded_followers(each.replicas, available):
@@ -92,6 +94,8 @@ class Proposal:
                 f"No response from {brokers_text(silent)}: sizes may be too low, and moves may have to wait. "
                 "If a broker is gone for good, run `streamctl broker drain` for it first."
             )
+        if aside := sorted(set_aside_ids(brokers)):
+            yield f"Set aside, and so avoided: {brokers_text(aside)}. Rebalance again after the repair."
         if self.hidden:
             yield (
                 f"The plan leaves out {counted(self.hidden, 'partition')} that could not be described, so "
@@ -193,12 +197,13 @@ def proposal_for(
         room.move(key, partitions[key].size_bytes, each.adding, each.removing)
         if not draining or draining in each.target + each.removing:
             begun[key] = each.target
-    listed = list(partitions.values())
+    listed, aside = list(partitions.values()), set_aside_ids(cluster.brokers)
     if draining:
         live = {each.broker_id for each in cluster.brokers if not each.fenced}
-        moves = plan_drain(cluster.brokers, listed, draining, live, room)
+        moves = plan_drain(cluster.brokers, listed, draining, live, room, aside=aside)
     else:
-        moves = [each.counted_in(room) for each in plan(cluster.brokers, listed)]
+        wanted = (each for each in plan(cluster.brokers, listed) if aside.isdisjoint(each.copies))
+        moves = [each.counted_in(room) for each in wanted]
     return Proposal(cluster, room, listed, begun, moves)
 
 

@@ -10,6 +10,7 @@ import click
 from streamctl.completion import brokers as complete_broker
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation, cluster_options, list_options, pass_invocation
+from streamctl.reports.set_aside import mark_text, state_text
 from streamctl.reports.table import Table
 from streamctl.selection.partitions import MAX_ID
 from streamctl.ui.output import emit, note
@@ -46,7 +47,7 @@ def _fields(broker: BrokerInfo) -> dict[str, object]:
     return {
         "id": broker.broker_id,
         "address": broker.address,
-        "state": _state(broker),
+        "state": "fenced" if broker.fenced else "up",
         "draining": broker.draining,
         "rack": broker.rack or None,
         "epoch": broker.broker_epoch,
@@ -61,7 +62,7 @@ def _table(brokers: Sequence[BrokerInfo]) -> Table:
         (
             each.broker_id,
             each.address,
-            f"{_state(each)}, draining" if each.draining else _state(each),
+            f"{state_text(each)}, draining" if each.draining else state_text(each),
             each.rack or None,
             each.broker_epoch,
             each.replicas,
@@ -70,10 +71,6 @@ def _table(brokers: Sequence[BrokerInfo]) -> Table:
         for each in brokers
     ]
     return Table(columns, rows)
-
-
-def _state(broker: BrokerInfo) -> str:
-    return "fenced" if broker.fenced else "up"
 
 
 @click.command()
@@ -95,6 +92,8 @@ def describe(invocation: Invocation, /, *, number: int) -> None:
     error_text = [] if isinstance(dirs, StreamkeepError) else dirs
     data = _fields(found) | {"log_dirs": [_directory_fields(each) for each in error_text]}
     emit(invocation, data, _table([found]), *([_directories_table(error_text)] if error_text else []))
+    if found.HasField("set_aside"):
+        note(f"Broker {number} is {mark_text(found)}.")
     if isinstance(dirs, StreamkeepError):
         note(f"Could not get the broker's log directories: {dirs}")
 

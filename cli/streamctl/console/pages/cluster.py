@@ -9,8 +9,10 @@ from streamctl.console.summaries import findings
 from streamctl.console.visit import Visit
 from streamctl.reports.moves import moves_in_progress, moves_table
 from streamctl.reports.quorum import members_table
+from streamctl.reports.set_aside import SET_ASIDE
 from streamctl.reports.tier import topics_table
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
+from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
 
 section = Section("Cluster", "/cluster", "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01")
 
@@ -37,12 +39,18 @@ def _brokers(snapshot: Snapshot) -> Grid:
     rows = [
         (
             each.broker_id,
-            "fenced" if each.fenced else "draining" if each.draining else "online",
+            _state(each),
             *(each.rack, each.address, each.leaders, each.replicas),
         )
         for each in sorted(snapshot.brokers, key=lambda each: (each.rack, each.broker_id))
     ]
     return Grid(("BROKER", "STATE", "RACK", "ADDRESS", "LEADERS", "REPLICAS"), rows, ("ADDRESS", "RACK"))
+
+
+def _state(broker: BrokerInfo) -> str:
+    if broker.fenced:
+        return "fenced"
+    return SET_ASIDE if broker.HasField("set_aside") else "draining" if broker.draining else "online"
 
 
 def _disks(snapshot: Snapshot) -> Grid:

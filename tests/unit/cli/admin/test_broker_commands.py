@@ -14,6 +14,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST
 from streamkeep_proto.v1.broker_pb2 import ONLINE, READ_ONLY, LogDir
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo
+from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK, SetAside
 from tests.unit.cli.fake_admin import FakeAdmin, fake_cluster, held, outcome, streamctl
 
 
@@ -196,3 +197,17 @@ def test_emptying_a_broker_prints_its_moves_as_json(
     result = streamctl("broker", *command, "1", *options, "-o", "json")
     assert result.exit_code == 0, result.stderr
     assert [move["topic"] for move in json.loads(result.stdout)] == ["t"] * count
+
+
+def test_a_broker_that_is_set_aside_says_so_but_stays_up_for_scripts(monkeypatch):
+    sick = broker(2)
+    sick.set_aside.CopyFrom(SetAside(cause=SLOW_DISK, reason="broker 2 has a slow disk", since_ms=7))
+    fake_cluster(FakeAdmin(brokers=[[broker(1), sick]]), monkeypatch)
+    assert "up, set aside" in streamctl("broker", "list").stdout
+    assert "is set aside: broker 2 has a slow disk" in streamctl("broker", "describe", "2").stderr
+    assert [each["state"] for each in json.loads(streamctl("broker", "list", "-o", "json").stdout)] == [
+        "up"
+    ] * 2
+    assert json.loads(streamctl("cluster", "set-aside", "-o", "json").stdout)["brokers"] == [
+        {"id": 2, "cause": "slow-disk", "reason": "broker 2 has a slow disk", "since_ms": 7}
+    ]

@@ -25,13 +25,16 @@ from streamctl.console.summaries import findings
 from streamctl.console.topology import draw
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
+from streamctl.reports.set_aside import of_doubts
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep.security import ClientSecurity
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
-from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo, TopicSetting
+from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo, TopicSetting
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, MemberInfo
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SetAside
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
+from streamkeep_proto.v1.vitals_pb2 import DOUBTFUL_DISK, Doubt
 from streamkeep_services.web import logins
 
 PACKAGE = Path(streamctl.console.__file__).parent
@@ -243,3 +246,20 @@ def test_text_has_the_contrast_of_wcag_aa_in_both_themes():
         for pair in pairs:
             darker, lighter = sorted(luminance(colors[each]) for each in pair)
             assert lighter / darker >= 4.5, pair
+
+
+def test_a_broker_that_is_set_aside_and_a_doubt_are_sentences_for_those_who_may_describe_the_cluster():
+    mark = SetAside(cause=BROKEN_LINK, reason="broker 2 cannot reach broker 1", hold_ms=30_000)
+    brokers = [BrokerInfo(broker_id=2, address="m2:7201", set_aside=mark)]
+    doubts = list(of_doubts([Doubt(kind=DOUBTFUL_DISK, broker_ids=[3], text="broker 3 has a slow disk")]))
+    state = ClusterState(DescribeQuorumResponse(), brokers, [], {}, unseen=doubts)
+    snapshot = Summarizer().add(Reading(0, state, {}))
+    assert [each[:2] for each in findings(snapshot)] == [
+        (
+            "warn",
+            "Broker 2 is set aside: broker 2 cannot reach broker 1; it returns once its machine, m2, has "
+            "been well for 30 s.",
+        ),
+        ("idle", "Broker 3 has a slow disk."),
+    ]
+    assert findings(snapshot.within(Scope())) == []

@@ -1,0 +1,113 @@
+"""Reports brokers that are set aside, and the broken links and slow disks for which none is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from streamctl.reports.problems import Lasting, Notice, Problem
+from streamctl.text import id_list, seconds_text
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, DescribeClusterResponse
+    from streamkeep_proto.v1.vitals_pb2 import Doubt
+
+SET_ASIDE = "set aside"
+
+
+@dataclass(frozen=True, slots=True)
+class Spared(Lasting):
+    """A partition that takes writes, and lacks only replicas that are set aside."""
+
+
+def set_aside_ids(brokers: Iterable[BrokerInfo]) -> set[int]:
+    """Return the brokers that are running, but set aside."""
+    return {each.broker_id for each in brokers if each.HasField("set_aside") and not each.fenced}
+
+
+def state_text(broker: BrokerInfo) -> str:
+    """Return a broker's state for a table, as in "up, set aside"."""
+    state = "fenced" if broker.fenced else "up"
+    return f"{state}, {SET_ASIDE}" if broker.HasField("set_aside") else state
+
+
+def mark_fields(broker: BrokerInfo) -> dict[str, object]:
+    from streamkeep_proto.v1.metadata_pb2 import SetAsideCause
+
+    mark = broker.set_aside
+    cause = SetAsideCause.Name(mark.cause).lower().replace("_", "-")
+    return {"id": broker.broker_id, "cause": cause, "reason": mark.reason, "since_ms": mark.since_ms}
+
+
+def mark_text(broker: BrokerInfo) -> str:
+    """Say why a broker is set aside, on which machine, and when it returns."""
+    mark, machine = broker.set_aside, broker.address.rpartition(":")[0]
+    hold = seconds_text(mark.hold_ms / 1_000)
+    return f"{SET_ASIDE}: {mark.reason}; it returns once its machine, {machine}, has been well for {hold}"
+
+
+async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -> list[Problem]:
+    """Ask the active coordinator for the trouble that has no verdict."""
+    from streamkeep import StreamkeepError
+    from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
+
+    if described.feature_level < SET_ASIDE_FEATURE_LEVEL or described.stale:
+        return []
+    if described.set_aside_disabled:
+        text = "links and disks are not checked; `streamctl cluster set-aside on` resumes that"
+        return [Notice("link", "all", text)]
+    try:
+        return list(of_doubts(await cluster.admin.list_doubts()))
+    except StreamkeepError as error:
+        text = f"could not check the links and disks: {error.message or error}"
+        return [Notice("link", "all", text)]
+
+
+def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:
+    """Yield notices, because a slow disk or a closed port may be deliberate, and partitions show any harm."""
+    from streamkeep_proto.v1.vitals_pb2 import DOUBTFUL_DISK
+
+    for each in doubts:
+        yield Notice("disk" if each.kind == DOUBTFUL_DISK else "link", id_list(each.broker_ids), each.text)
+
+
+class StandIns:
+    """Tells whether replicas that are set aside could stand in for the next broker that stops.
+
+    Such a replica never joins the in-sync set unasked. It counts once it has the records that were committed
+    when it was first checked.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._admin = cluster.admin
+        self._goals: dict[str, int] = {}
+
+    async def review(self, found: list[Problem]) -> list[Problem]:
+        """Return the problems, of which the `Spared` ones are worth waiting for if a replica is behind."""
+        spared = [each for each in found if isinstance(each, Spared)]
+        if not spared:
+            return found
+        ready = await self._caught_up({each.name.rpartition(":")[0] for each in spared})
+        return [
+            Problem(each.kind, each.name, f"{each.problem}, which has not caught up")
+            if isinstance(each, Spared) and each.name not in ready
+            else each
+            for each in found
+        ]
+
+    async def _caught_up(self, topics: set[str]) -> set[str]:
+        from streamkeep import TopicPartition
+
+        sizes, ready = await self._admin.replica_sizes(), set()
+        for topic in await self._admin.describe_topics(sorted(topics)):
+            for each in topic.partitions:
+                name = f"{topic.name}:{each.partition}"
+                held = sizes.get(TopicPartition(topic.name, each.partition), {})
+                if each.leader in held:
+                    goal = self._goals.setdefault(name, held[each.leader].high_watermark)
+                    outside = set(each.replicas) - {*each.isr, *each.adding_replicas}
+                    if all(it in held and held[it].log_end_offset >= goal for it in outside):
+                        ready.add(name)
+        return ready
