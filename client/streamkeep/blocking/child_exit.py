@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import sys
@@ -23,10 +24,17 @@ def is_child() -> bool:
 
 
 class ChildExit:
-    """Calls `work` when a child ends in an orderly way."""
+    """Calls `work` when a child ends in an orderly way. `has_work` says whether a producer is open."""
 
-    def __init__(self, work: Callable[[], None]) -> None:
+    def __init__(self, work: Callable[[], None], has_work: Callable[[], bool]) -> None:
         self._work = work
+        self._has_work = has_work
+        self._termination: _Termination | None = None
+
+    def update(self) -> None:
+        """Call this when the answer of `has_work` may have changed."""
+        if self._termination is not None:
+            self._termination.update()
 
     def watch(self) -> None:
         """Register with the libraries that this process has imported."""
@@ -50,7 +58,10 @@ class ChildExit:
             and not has_gevent_threads()
             and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         ):
-            _Termination(self._work).install()
+            termination = _Termination(self._work, self._has_work)
+            termination.install()
+            self._termination = termination
+            self.update()
 
     def _on_shutdown(self, **_details: object) -> None:
         self._work()
@@ -74,11 +85,18 @@ class _Termination:
     """Calls `work` and exits on SIGTERM, with which `with Pool()` ends its idle workers.
 
     Python runs no handler while the main thread is stuck in C, and such a worker must still end. So a thread
-    waits for the signal too.
+    waits for the signal too. C code that keeps the GIL stops that thread as well, so the signal has its
+    default action while no producer is open.
     """
 
-    def __init__(self, work: Callable[[], None]) -> None:
+    def __init__(self, work: Callable[[], None], has_work: Callable[[], bool]) -> None:
         self._work = work
+        self._has_work = has_work
+        # Any thread may open the next producer, but only the main one may call `signal.signal`. This function
+        # of Python's stable C API switches the action from any thread, and leaves Python's handler in place.
+        signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
+        self._set_action = signature(("PyOS_setsig", ctypes.pythonapi))
+        self._pythons_action: int | None = None
         self._reading, self._writing = os.pipe()
 
     def install(self) -> None:
@@ -88,6 +106,14 @@ class _Termination:
         replace_default(signal.SIGTERM, self._exit)
         at_fork(after_in_child=self._uninstall)
         threading.Thread(target=self._wait, name="streamkeep-termination", daemon=True).start()
+
+    def update(self) -> None:
+        if not self._is_installed():
+            return
+        if not self._has_work() and threading.current_thread() is threading.main_thread():
+            self._pythons_action = self._set_action(signal.SIGTERM, None) or self._pythons_action
+        if self._pythons_action and self._has_work():  # Another thread may just have opened a producer.
+            self._set_action(signal.SIGTERM, self._pythons_action)
 
     def _uninstall(self) -> None:
         if (current := signal.set_wakeup_fd(-1)) != self._writing:

@@ -53,6 +53,10 @@ class OwnedResource:
             return self._shared is not None and self._shared.is_inherited
         return not self._is_here[0]
 
+    @property
+    def buffers_records(self) -> bool:
+        return self._deliver is not None
+
     def bind(self) -> Flag:
         """Tie the object to this process, which is about to use it, and return the process's flag."""
         if self._is_here is None:

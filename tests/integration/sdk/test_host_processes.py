@@ -178,6 +178,50 @@ if __name__ == "__main__":
     assert stored_by(program) == ["a"] * 10 + ["stuck"]
 
 
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("use", ["with Producer(bootstrap): pass", "pass"])
+def test_a_pool_ends_a_worker_that_keeps_the_gil_and_has_no_open_producer(stored_by, method, use):
+    program = f"""
+def get_stuck():
+    {use}
+    with Consumer(bootstrap) as consumer:
+        consumer.assign([(topic, 0)])
+        os.mkdir(f"{{__file__}}.stuck")
+        sum(range(10**15))
+
+if __name__ == "__main__":
+    with multiprocessing.get_context({method!r}).Pool(1) as pool:
+        stuck = pool.apply_async(get_stuck)
+        while not os.path.exists(f"{{__file__}}.stuck"):
+            stuck.wait(0.05)
+            assert not stuck.ready(), stuck.get()
+"""
+    assert stored_by(program) == []
+
+
+@pytest.mark.parametrize("opener", ["send(value)", "ThreadPoolExecutor().submit(send, value).result()"])
+def test_a_pools_worker_delivers_for_a_producer_that_it_opens_after_closing_its_last(stored_by, opener):
+    program = f"""
+from concurrent.futures import ThreadPoolExecutor
+kept = []
+
+def send(value):
+    kept.append(Producer(bootstrap, linger_ms=20_000))
+    kept[-1].start()
+    kept[-1].send_many(topic, [value] * 10)
+
+def work(value):
+    with Producer(bootstrap) as first:
+        first.send(topic, b"first")
+    {opener}
+
+if __name__ == "__main__":
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        pool.apply(work, [b"later"])
+"""
+    assert stored_by(program) == ["first"] + ["later"] * 10
+
+
 def test_without_the_extra_the_error_names_it(stored_by):
     program = """
 with Producer(bootstrap) as producer:
