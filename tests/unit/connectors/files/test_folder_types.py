@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from decimal import Decimal
 from itertools import count, permutations
 
@@ -14,6 +15,7 @@ from streamkeep.connect import Context, Partition, Range, Record
 from streamkeep.connect.connectors.files.writing import survey
 from streamkeep.connect.connectors.objects.sink import ObjectsSink
 from tests.support.documents import blocks
+from tests.support.source import ROOT
 
 GUIDE = "docs/guides/connect-objects.md"
 
@@ -192,3 +194,25 @@ def test_no_recipe_changes_a_value_if_one_did_not_fit(
         with pytest.raises(pa.ArrowTypeError, match="price"):
             prices_by_recipe("pandas")
         assert 'columns = { "price" = "text" }' in caplog.text
+
+
+@pytest.mark.parametrize("settings", [{}, {"default_decimal": "decimal(29,9)"}])
+def test_the_guides_expression_multiplies_decimals_without_a_scale(tmp_path, settings):
+    lake = Lake(tmp_path, **settings)
+    lake.flush({"price": "1234.56", "quantity": "1000.5"}, "price=decimal,quantity=decimal")
+    (product,) = re.findall(r"`(price::.*?)`", (ROOT / GUIDE).read_text())
+    assert lake.read(product) == [Decimal("1235177.28")]
+
+
+def test_a_smaller_default_decimal_can_be_multiplied_as_it_is_and_is_never_rounded(tmp_path):
+    lake = Lake(tmp_path, default_decimal="decimal(29,9)")
+    lake.flush({"price": "1234.56"})
+    assert lake.read("price * price") == [Decimal("1234.56") ** 2]
+    lake.flush({"price": "0.0123456789"})
+    assert lake.read()[1] == "0.0123456789"
+
+
+@pytest.mark.parametrize("text", ["decimal", "decimal(50,2)", "double", "29,9", ""])
+def test_a_default_decimal_that_is_no_decimal_with_a_size_is_refused(tmp_path, text):
+    with pytest.raises(ValueError, match="default_decimal"):
+        Lake(tmp_path, default_decimal=text).start()

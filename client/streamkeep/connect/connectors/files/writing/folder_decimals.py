@@ -14,13 +14,17 @@ from streamkeep.datatypes.declarations import MAX_DECIMAL_DIGITS, TEXT, ColumnTy
 from streamkeep.datatypes.inference import Decimals, FieldPath
 
 UNDECLARED = decimal_type(MAX_DECIMAL_DIGITS, 18)
-"""The type of a decimal without a declared scale. It also holds every 64-bit integer."""
+"""The default type of a decimal without a declared scale. It also holds every 64-bit integer."""
 
 
 class FolderDecimals:
-    """The types that one topic's files have. `declared` names the columns whose type the user has set."""
+    """The types that one topic's files have. `declared` names the columns whose type the user has set.
 
-    def __init__(self, declared: Collection[str] = ()) -> None:
+    `undeclared` is the type for decimals without a declared scale.
+    """
+
+    def __init__(self, declared: Collection[str] = (), undeclared: ColumnType = UNDECLARED) -> None:
+        self._undeclared = undeclared
         self._declared = declared
         self._types: defaultdict[FieldPath, set[ColumnType]] = defaultdict(set)
         self._scaled_by_file: set[FieldPath] = set()
@@ -44,7 +48,7 @@ class FolderDecimals:
         stored = self._types.get(path, set())
         if values.declared is None and TEXT in stored and not _sizes(stored):
             return TEXT
-        chosen = values.declared or UNDECLARED
+        chosen = values.declared or self._undeclared
         if not _can_merge(_sizes({chosen, *stored})):
             precision, scale = max(_sizes(stored), key=lambda size: size[::-1])
             chosen = decimal_type(precision, scale)

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from streamkeep.connect.connectors.files.writing.destination import Destination, Listed
 from streamkeep.connect.connectors.files.writing.folder_decimals import FolderDecimals
 from streamkeep.connect.connectors.files.writing.parquet_format import footer_size, read_footer
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep_common.limits import KIB, MIB
 
 log = logging.getLogger(__name__)
@@ -20,10 +21,12 @@ _USUAL_FOOTER_BYTES = 64 * KIB
 _MAX_FOOTER_BYTES = 16 * MIB
 
 
-async def survey(destination: Destination, folder: str, declared: Collection[str]) -> FolderDecimals:
+async def survey(
+    destination: Destination, folder: str, declared: Collection[str], undeclared: ColumnType
+) -> FolderDecimals:
     files = sorted(await destination.parquet_files(folder, _MAX_LISTED))
     sample = [each for each in {*files[:_FILES_AT_EACH_END], *files[-_FILES_AT_EACH_END:]} if each.size]
-    decimals = FolderDecimals(declared)
+    decimals = FolderDecimals(declared, undeclared)
     for start in range(0, len(sample), _PARALLEL_READS):
         some = sample[start : start + _PARALLEL_READS]
         await asyncio.gather(*(_add_file(decimals, destination, each) for each in some))
