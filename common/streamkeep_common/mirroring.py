@@ -57,9 +57,15 @@ def skipped_offsets(mirror: MirrorRecord, partitions: int) -> dict[int, range]:
     return dict.fromkeys(range(partitions), range(max(each.stop for each in gaps.values()))) | gaps
 
 
+def actual_gap(gap: range, *, end_offset: int) -> range:
+    """Return what a partition that ends at `end_offset` has skipped of its `skipped_offsets`."""
+    is_missing = gap.start == 0 and end_offset < gap.stop  # Release 0.2.0 left no gap in an added partition.
+    return range(0) if is_missing else gap
+
+
 def without_skipped(offsets: range, gap: range, *, end_offset: int) -> list[range]:
     """Return the runs of `offsets` outside the `skipped_offsets` of a partition that ends at `end_offset`."""
-    if not gap or end_offset < gap.stop:  # Release 0.2.0 left no gap in an added partition.
+    if not (gap := actual_gap(gap, end_offset=end_offset)):
         return [offsets] if offsets else []
     below = range(offsets.start, min(offsets.stop, gap.start))
     return [each for each in (below, range(max(offsets.start, gap.stop), offsets.stop)) if each]

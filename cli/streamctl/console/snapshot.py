@@ -18,7 +18,7 @@ from streamctl.reports.problems import Problem
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
-from streamkeep_common.mirroring import skipped_offsets
+from streamkeep_common.mirroring import actual_gap, skipped_offsets
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
@@ -299,9 +299,7 @@ def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:
     gaps, total = skipped_offsets(topic.mirror, len(topic.partitions)), 0
     for each in leaders:
         first, end = each.log_start_offset, each.high_watermark
-        gap = gaps.get(each.partition, range(0))
-        if gap.start == 0 and end < gap.stop:  # Release 0.2.0 left no gap in an added partition.
-            gap = range(0)
+        gap = actual_gap(gaps.get(each.partition, range(0)), end_offset=end)
         total += len(range(first, end)) - len(range(max(first, gap.start), min(end, gap.stop)))
     return total
 

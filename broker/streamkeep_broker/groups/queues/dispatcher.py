@@ -41,6 +41,7 @@ from streamkeep_broker.groups.queues.state import (
 )
 from streamkeep_broker.groups.queues.workers import Offer, Worker, Workers
 from streamkeep_common.limits import MIB
+from streamkeep_common.mirroring import actual_gap
 from streamkeep_common.queues import DEAD_LETTERS, OffsetRange, consecutive, offsets_in, unpack_ranges
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
 
@@ -195,8 +196,8 @@ class Dispatcher:
     def count_between(self, partition: int, start: int, end: int) -> int:
         """Return the number of offsets from `start` up to `end` that can stand for jobs."""
         first, stop = self.gaps.get(partition, (0, 0))
-        if first == 0 and end < stop < END and self.end_of_log(partition) < stop:
-            stop = 0  # Release 0.2.0 left no gap in an added partition.
+        if end < stop < END:
+            stop = actual_gap(range(first, stop), end_offset=self.end_of_log(partition)).stop
         return max(0, end - start) - max(0, min(end, stop) - max(start, first))
 
     def leased_to(self, member_id: str) -> int:

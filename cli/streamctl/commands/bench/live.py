@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-import click
+from streamctl.ui.progress import status_line
 
-from streamctl.ui.output import is_colourful, terminal_width
-
-_CLEAR_LINE = "\r\x1b[K"
 _MIB = 1 << 20
 
 
@@ -28,26 +24,21 @@ class Progress:
 @asynccontextmanager
 async def live_line(progress: Progress) -> AsyncIterator[None]:
     """Show the progress line while the block runs, and clear it afterwards."""
-    if not is_colourful(sys.stderr):
-        yield
-        return
-    drawing = asyncio.create_task(_draw(progress))
-    try:
-        yield
-    finally:
-        drawing.cancel()
-        click.echo(_CLEAR_LINE, nl=False, err=True)
+    with status_line() as show:
+        drawing = asyncio.create_task(_draw(progress, show))
+        try:
+            yield
+        finally:
+            drawing.cancel()
 
 
-async def _draw(progress: Progress) -> None:
+async def _draw(progress: Progress, show: Callable[[str], None]) -> None:
     loop = asyncio.get_running_loop()
-    max_width = terminal_width(sys.stderr)  # a wrapped line could not be cleared
     before, before_s = Progress(), loop.time()
     while True:
         await asyncio.sleep(1)
         now_s = loop.time()
-        text = line(progress, before, now_s - before_s)[:max_width]
-        click.echo(_CLEAR_LINE + text, nl=False, err=True)
+        show(line(progress, before, now_s - before_s))
         before, before_s = Progress(progress.records, progress.size_bytes), now_s
 
 
