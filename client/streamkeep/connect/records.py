@@ -88,6 +88,13 @@ class TopicSpec:
     settings: Mapping[str, str] = field(default_factory=dict)
 
 
+class Origin(NamedTuple):
+    """Where a registered schema is, and what it calls its record. Either is empty if it is not known."""
+
+    subjects: tuple[str, ...] = ()
+    record_name: str = ""
+
+
 class Columns(NamedTuple):
     """All the fields that some records of a topic have, according to a table, a header row or a schema."""
 
@@ -98,6 +105,7 @@ class Columns(NamedTuple):
     """The database table, if the records come from one."""
     aliases: frozenset[str] = frozenset()
     """The earlier names by which transforms still find fields."""
+    origin: Origin = Origin()
 
 
 class Partition(NamedTuple):

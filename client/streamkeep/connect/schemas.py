@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from streamkeep.connect.connector import Secret
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused, Rejected
-from streamkeep.connect.records import DecodedRecord, JsonKey, Record
+from streamkeep.connect.records import DecodedRecord, JsonKey, Origin, Record
 from streamkeep.datatypes.declarations import ANY, TYPES_HEADER, ColumnType, types_header
 from streamkeep.datatypes.field_changes import NO_CHANGES
 
@@ -87,6 +87,10 @@ class SchemaDecoder:
 
     def __call__(self, record: Record) -> Record:
         return self._decoded(record, partial(self._follower, record.topic))
+
+    def origin(self, record: Record) -> Origin:
+        """Return the origin of the value of a stored record that it has decoded."""
+        return Origin(*self._follower(record.topic, "value").origin(record.value or b""))
 
     def older_forms(self, record: Record) -> list[Record]:
         """Return the other forms that a record has had while other versions were the newest. It blocks."""

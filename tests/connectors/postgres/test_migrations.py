@@ -225,6 +225,18 @@ async def test_a_hidden_column_is_not_published_under_a_new_name(capture, afterw
     assert "item" not in str(capture.values()) and capture.values()[-1]["id"] == 3
 
 
+async def test_keep_goes_on_through_renames_unless_one_gives_a_column_a_listed_name(capture):
+    capture.definition["transform"] = transform = {"type": "keep", "fields": ["id", "label"]}
+    await capture.run(fill(1, 1))
+    await capture.run(fill(2, 2), "alter table items rename name to title", fill(3, 3))
+    assert capture.values() == [{"id": 1}, {"id": 2}, {"id": 3}]
+    with pytest.raises(Refused, match="add 'title' to the fields of `keep`"):
+        await capture.run("alter table items rename title to label", fill(4, 4))
+    transform["fields"].append("title")
+    await capture.run()
+    assert capture.values()[3:] == [{"id": 4, "label": "item 4"}]
+
+
 async def test_a_rename_stops_a_running_connector_and_unread_changes_need_the_old_name(
     capture, db, monkeypatch
 ):

@@ -7,7 +7,9 @@ from difflib import SequenceMatcher, get_close_matches
 from typing import NamedTuple
 
 from streamkeep.connect.settings.schema import suggestion
-from streamkeep.connect.settings.transforms import Cast, Drop, Mask, Rename, Route, Transform
+from streamkeep.connect.settings.transforms import Cast, Drop, Keep, Mask, Rename, Route, Transform
+
+_Edit = Rename | Keep | Drop | Mask | Cast
 
 
 class Escape(NamedTuple):
@@ -22,19 +24,35 @@ class FieldRules:
 
     def __init__(self, transforms: Sequence[Transform] = ()) -> None:
         self._transforms = transforms
-        edits = (each for each in transforms if isinstance(each, Rename | Drop | Mask | Cast))
+        edits = (each for each in transforms if isinstance(each, _Edit))
         self.named = {name for each in edits for name in each.fields}
         self.hidden = set(filter(self.hides, self.named))
-        self.harmless = self.hidden.union(*(it.unrelated for it in transforms if isinstance(it, Mask | Drop)))
+        self._harmless = self.hidden.union(
+            *(it.unrelated for it in transforms if isinstance(it, Mask | Drop))
+        )
+        self._has_keep = any(isinstance(each, Keep) for each in transforms)
+
+    def is_harmless(self, name: str) -> bool:
+        """Return whether the user has decided about this input field. `keep` decides about every field."""
+        return self._has_keep or name in self._harmless
+
+    def exposes(self, name: str) -> bool:
+        """Return whether the input field's value is published, assuming that custom transforms keep it."""
+        return self._remover(name) is None
 
     def hides(self, name: str) -> bool:
         """Return whether the input field is masked or dropped, assuming that custom transforms keep it."""
+        return isinstance(self._remover(name), Mask | Drop)
+
+    def _remover(self, name: str) -> Keep | Drop | Mask | None:
         for each in self._transforms:
             if isinstance(each, Rename):
                 name = each.fields.get(name, name)
-            elif isinstance(each, Mask | Drop) and name in each.fields:
-                return True
-        return False
+            if isinstance(each, Mask | Drop) and name in each.fields:
+                return each
+            if isinstance(each, Keep) and name not in each.fields:
+                return each
+        return None
 
     def unmatched(self, names: Iterable[str], *, only_misspelled: bool = False) -> list[str]:
         """Return a message for each field that a transform names and that the input fields do not provide.
@@ -45,7 +63,7 @@ class FieldRules:
         for each in self._transforms:
             if isinstance(each, Route):
                 continue
-            if not isinstance(each, Rename | Drop | Mask | Cast):
+            if not isinstance(each, _Edit):
                 break  # A custom transform can add any field.
             messages += [
                 f"the transform '{type(each).__name__.lower()}' names the field '{name}', which the records "
@@ -58,6 +76,8 @@ class FieldRules:
                 present = {each.fields.get(name, name) for name in present}
             elif isinstance(each, Drop):
                 present -= each.fields
+            elif isinstance(each, Keep):
+                present &= each.fields
         return messages
 
     def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Escape]:
@@ -74,5 +94,5 @@ class FieldRules:
                 # Dropped columns move a renamed one to the left, and added ones come after all others.
                 places = [each for each in new[new_start:new_end][: index + 1] if each not in before]
                 alike = [each for each in places if after[each] == before[name]]
-                if places and (successor := (alike or places)[-1]) not in self.harmless:
+                if places and not self.is_harmless(successor := (alike or places)[-1]):
                     yield Escape(name, successor)

@@ -9,7 +9,9 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import SequenceMatcher
 from itertools import accumulate
+from typing import NamedTuple
 
+from streamkeep.connect.records import Origin
 from streamkeep.connect.settings.fields import Escape, FieldRules
 
 Layout = Mapping[str, str]
@@ -17,16 +19,25 @@ Layout = Mapping[str, str]
 _MAX_REMEMBERED_COLUMNS = 4_000
 
 
-def remembered(earlier: Sequence[Layout], layout: Layout) -> list[Layout]:
+class Seen(NamedTuple):
+    """A layout, and the schema that has it, if any."""
+
+    layout: Layout
+    origin: Origin = Origin()
+
+
+def remembered(earlier: Sequence[Seen], latest: Seen) -> list[Seen]:
     """Return the layouts to remember, newest first."""
-    layouts = list(earlier) if layout in earlier else [layout, *earlier]
-    return layouts[: sum(total <= _MAX_REMEMBERED_COLUMNS for total in accumulate(map(len, layouts)))]
+    seen = list(earlier) if latest in earlier else [latest, *earlier]
+    totals = accumulate(len(each.layout) for each in seen)
+    return seen[: sum(total <= _MAX_REMEMBERED_COLUMNS for total in totals)]
 
 
-def likely_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> Iterator[Escape]:
+def likely_renames(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> Iterator[Escape]:
     """Yield each absent hidden column with the new ones that have its place, or a name like its own."""
-    versions = [each for each in earlier if _is_same_kind(rules, each, layout)]
-    new = _new_columns(rules, versions, layout)
+    earlier, layout = [each.layout for each in seen], latest.layout
+    new = _new_columns(rules, [each for each in earlier if _is_same_kind(rules, each, layout)], layout)
+    versions = [each for each in _related(seen, latest) if _is_same_kind(rules, each, layout)]
     absent = {_letters(it): it for each in earlier for it in each if it in rules.hidden and it not in layout}
     yield from (Escape(absent[_letters(it)], it) for it in new if _letters(it) in absent)
     for before in versions if new else ():
@@ -36,16 +47,32 @@ def likely_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout)
             yield from (Escape(old, it) for it in new if it in places or _words(old) <= _words(it))
 
 
-def possible_renames(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:
+def possible_renames(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> dict[str, list[str]]:
     """Return the new columns for each absent hidden one, which nothing else links to them."""
+    # Other kinds of records may be the predecessors of this one, or may have its new columns too.
+    among_all = _unlinked(rules, [each.layout for each in seen], latest.layout)
+    return among_all | _unlinked(rules, _related(seen, latest), latest.layout)
+
+
+def _unlinked(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:
     versions = [each for each in earlier if _is_same_kind(rules, each, layout)]
     similar = [each for each in earlier if len(each) == len(layout) or each in versions]
     new = _new_columns(rules, versions or similar, layout)
     return {old: new for before in similar for old in _vanished(rules, before, layout)} if new else {}
 
 
+def _related(seen: Sequence[Seen], latest: Seen) -> list[Layout]:
+    """Leave out the layouts whose subjects and record name are both known to differ from the latest's."""
+    return [each.layout for each in seen if not _are_unrelated(each.origin, latest.origin)]
+
+
+def _are_unrelated(one: Origin, other: Origin) -> bool:
+    are_known = all((one.subjects, one.record_name, other.subjects, other.record_name))
+    return are_known and one.record_name != other.record_name and set(one.subjects).isdisjoint(other.subjects)
+
+
 def _new_columns(rules: FieldRules, versions: Sequence[Layout], layout: Layout) -> list[str]:
-    return [it for it in layout if it not in rules.harmless and not any(it in each for each in versions)]
+    return [it for it in layout if not rules.is_harmless(it) and not any(it in each for each in versions)]
 
 
 def _vanished(rules: FieldRules, before: Layout, after: Layout) -> list[str]:

@@ -38,6 +38,8 @@ _CAST_KINDS = {"int": "integer", "float": "double", "string": "text", "bool": "b
 class _RowTransform(ABC):
     fields: Collection[str]
     chooses_names = False
+    edits_wrapper = True
+    """Whether `edit` also sees the object that wraps a union's record in its type's name."""
 
     def __call__(self, record: Record) -> Record:
         changes = record.value_changes if isinstance(record, DecodedRecord) else NO_CHANGES
@@ -65,6 +67,8 @@ class _RowTransform(ABC):
             raise Rejected(f"the value is not a JSON object: {error}") from None
         if wrapper and wrapper not in self.fields and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
             row[wrapper] = Raw(self._edited(inner, aliases))
+            if not self.edits_wrapper:
+                return msgspec.json.encode({wrapper: row[wrapper]})
         return msgspec.json.encode(self._under_aliases(self.edit, row, aliases))
 
     def _under_aliases(
@@ -111,6 +115,28 @@ class Rename(_RowTransform):
 
     def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
         return {self.fields.get(name, name): each for name, each in types.items()}
+
+
+@dataclass(frozen=True)
+class Keep(_RowTransform):
+    """Removes all fields but these, so that a new or renamed field is not published."""
+
+    fields: frozenset[str]
+    """The names of the fields to publish. A schema's aliases do not count."""
+    edits_wrapper = False
+
+    def __post_init__(self) -> None:
+        if not self.fields:
+            raise ValueError("keep: `fields` must name at least one field")
+
+    def _named_aliases(self, _changes: FieldChanges) -> dict[str, str]:
+        return {}
+
+    def edit(self, row: Row) -> Row:
+        return {name: value for name, value in row.items() if name in self.fields}
+
+    def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
+        return {name: each for name, each in types.items() if name in self.fields}
 
 
 @dataclass(frozen=True)
@@ -191,7 +217,14 @@ class Route:
         return record
 
 
-BUILT_IN: dict[str, type[Any]] = {"rename": Rename, "drop": Drop, "mask": Mask, "cast": Cast, "route": Route}
+BUILT_IN: dict[str, type[Any]] = {
+    "rename": Rename,
+    "keep": Keep,
+    "drop": Drop,
+    "mask": Mask,
+    "cast": Cast,
+    "route": Route,
+}
 
 
 def load_transforms(definition: Definition, policy: Policy) -> list[Transform]:

@@ -5,14 +5,15 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import repeat
 from typing import Any
 
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
-from streamkeep.connect.records import Columns, DecodedRecord, Record
+from streamkeep.connect.records import Columns, DecodedRecord, Origin, Record
 from streamkeep.connect.settings.fields import Escape, FieldRules
-from streamkeep.connect.settings.layouts import Layout, likely_renames, possible_renames, remembered
+from streamkeep.connect.settings.layouts import Seen, likely_renames, possible_renames, remembered
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
 from streamkeep.datatypes.values import decode_object
@@ -66,8 +67,8 @@ class FieldWatch:
         for each in dict.fromkeys(await source.columns_before(offset)):
             if len(each.types) <= _MAX_COLUMNS:
                 known = stored.setdefault((each.topic, ""), {"types": {}, "matched": [], "layouts": []})
-                await self._report_possible_renames(each, known["layouts"])
-                known["layouts"] = remembered(known["layouts"], dict(each.types))
+                await self._report_possible_renames(each, earlier := _seen_in(known))
+                known |= _as_stored(remembered(earlier, Seen(dict(each.types))))
                 known["matched"] = sorted(self._rules.named & {*known["matched"], *dict(each.types)})
         if stored:
             await store.write(stored)
@@ -92,23 +93,25 @@ class FieldWatch:
         for each in layouts:
             key, types = (each.topic, each.table), dict(each.types)
             known = stored.get(key, {"types": {}, "matched": []})
-            earlier = known.get("layouts", [])
+            earlier, latest = _seen_in(known), Seen(types, each.origin)
             if each.table:
                 _refuse(each, self._rules.escapes(known["types"], types))
             else:
-                _refuse(each, likely_renames(self._rules, earlier, types))
+                _refuse(each, likely_renames(self._rules, earlier, latest))
                 await self._report_possible_renames(each, earlier)
             stored[key] = {
                 "types": types,
                 "matched": sorted(self._rules.named & {*known["matched"], *types, *each.aliases}),
-                "layouts": [] if each.table else remembered(earlier, types),
+                **_as_stored([] if each.table else remembered(earlier, latest)),
             }
         if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
             await store.write(changed)
         await self._report_unmatched(stored)
 
-    async def _report_possible_renames(self, columns: Columns, earlier: Sequence[Layout]) -> None:
-        for old, new in possible_renames(self._rules, earlier, dict(columns.types)).items():
+    async def _report_possible_renames(self, columns: Columns, earlier: Sequence[Seen]) -> None:
+        for old, new in possible_renames(
+            self._rules, earlier, Seen(dict(columns.types), columns.origin)
+        ).items():
             if old not in columns.aliases:
                 await self._context.notices.post(
                     f"hidden:{old}",
@@ -134,13 +137,26 @@ class FieldWatch:
             _logger.warning("%s: so far, %s", self._context.name, problem)
 
 
+def _seen_in(stored: dict[str, Any]) -> list[Seen]:
+    """Files have no origins, and release 0.4.0 stored none."""
+    origins = [Origin(tuple(subjects), name) for subjects, name in stored.get("origins", ())]
+    return list(map(Seen, stored.get("layouts", ()), origins or repeat(Origin())))
+
+
+def _as_stored(seen: Sequence[Seen]) -> dict[str, Any]:
+    origins = [[list(each.origin.subjects), each.origin.record_name] for each in seen]
+    return {"layouts": [each.layout for each in seen]} | (
+        {"origins": origins} if any(map(any, origins)) else {}
+    )
+
+
 def _refuse(columns: Columns, escapes: Iterable[Escape]) -> None:
     for old, new in escapes:
         if old not in columns.aliases:
             raise Refused(
                 f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its "
                 f"place. If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its "
-                "`unrelated`"
+                "`unrelated`. A `keep` transform, which lists the columns to publish, needs no such answer"
             )
 
 
@@ -149,17 +165,25 @@ def _table_of(headers: dict[str, bytes]) -> bytes:
     return (headers.get("source") or b"") if "lsn" in headers else b""
 
 
-def published_columns(records: Sequence[Record], *, have_schemas: bool) -> Iterator[Columns]:
+def published_columns(
+    records: Sequence[Record],
+    *,
+    have_schemas: bool,
+    origin_of: Callable[[Record], Origin] = lambda _record: Origin(),
+) -> Iterator[Columns]:
     """Yield the columns of records from the `postgres` source or with a schema, which publish all."""
     previous = None
     for record in records:
         headers = dict(record.headers)
         table = _table_of(headers)
-        if record.value is None or (kind := (table, headers.get(TYPES_HEADER))) == previous:
+        if (
+            record.value is None
+            or (kind := (table, headers.get(TYPES_HEADER), origin := origin_of(record))) == previous
+        ):
             continue
         previous = kind
         if (table or have_schemas) and (published := published_types(record.headers)):
             aliases = record.value_changes.aliases.values() if isinstance(record, DecodedRecord) else ()
             types = tuple((name, each.kind) for name, each in published.members.items())
             name = table[:300].decode(errors="replace")
-            yield Columns(record.topic, types, name, frozenset(it for each in aliases for it in each))
+            yield Columns(record.topic, types, name, frozenset(it for each in aliases for it in each), origin)

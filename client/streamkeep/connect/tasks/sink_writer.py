@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
 from streamkeep.connect.errors import Rejected, Unavailable
-from streamkeep.connect.records import Partition, Range, Record, size_of
+from streamkeep.connect.records import Columns, Partition, Range, Record, size_of
 from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.settings.fields import FieldRules
@@ -82,8 +82,9 @@ class SinkWriter:
         await self._decoder.fetch_schemas(originals)
         records, bad = [], []
         for start in range(0, len(originals), _RECORDS_PER_TURN):
-            decoded, damaged = transform_all([self._decoder], originals[start : start + _RECORDS_PER_TURN])
-            await self._fields.check(decoded, published_columns(decoded, have_schemas=True))
+            turn = originals[start : start + _RECORDS_PER_TURN]
+            decoded, damaged = transform_all([self._decoder], turn)
+            await self._fields.check(decoded, _schema_columns(self._decoder, turn, decoded))
             good, failed = transform_all(self._factory.transforms, decoded)
             records += good
             bad += _as_stored(originals, dict(sorted((offset_of(it), why) for it, why in damaged + failed)))
@@ -138,6 +139,15 @@ class SinkWriter:
         for delivery in deliveries:
             await delivery
         self._progress.rejected += len(bad)
+
+
+def _schema_columns(
+    decoder: SchemaDecoder, originals: Sequence[Record], decoded: Sequence[Record]
+) -> Iterator[Columns]:
+    by_offset = {each.offset: each for each in originals}
+    yield from published_columns(
+        decoded, have_schemas=True, origin_of=lambda record: decoder.origin(by_offset[record.offset])
+    )
 
 
 def _as_stored(originals: Sequence[Record], errors: Mapping[int, Exception]) -> list[FailedRecord]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from io import BytesIO
-from typing import Any
+from typing import Any, cast
 
 import fastavro
 from google.protobuf.descriptor import Descriptor, FileDescriptor
@@ -111,6 +111,12 @@ class DescriptorFormat:
 
     def decode(self, payload: bytes) -> Message:
         indexes, data = _split_indexes(payload)
+        return ProtobufSerializer(GetMessageClass(self._descriptor_at(indexes))).decode(data)
+
+    def descriptor_of(self, payload: bytes) -> Descriptor:
+        return self._descriptor_at(_split_indexes(payload)[0])
+
+    def _descriptor_at(self, indexes: Sequence[int]) -> Descriptor:
         candidates, nested = self._proto.message_type, self._file.message_types_by_name
         for index in indexes:
             if not 0 <= index < len(candidates):
@@ -119,7 +125,7 @@ class DescriptorFormat:
                 )
             descriptor = nested[candidates[index].name]
             candidates, nested = candidates[index].nested_type, descriptor.nested_types_by_name
-        return ProtobufSerializer(GetMessageClass(descriptor)).decode(data)
+        return cast("Descriptor", descriptor)
 
     def message_named(self, full_name: str) -> Descriptor | None:
         with suppress(KeyError):

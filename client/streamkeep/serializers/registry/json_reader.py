@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -33,6 +33,9 @@ from streamkeep.serializers.registry.serializer import (
 
 log = logging.getLogger(__name__)
 
+_MAX_NAME = 500
+"""The longest record name, and the most text in a schema's subjects, that a sink stores."""
+
 
 class DecodedJson(NamedTuple):
     """A value's column type, and the value as JSON from which that type loses nothing."""
@@ -54,6 +57,8 @@ class JsonReader(RegistrySerializer):
         self._validators: dict[int, JsonFormat | AvroChecker] = {}
         self._traced_names = traced_names
         self._versions: dict[tuple[str, int], Any] = {}
+        self._origins: dict[int, tuple[tuple[str, ...], Callable[[bytes], str]]] = {}
+        """The subjects of each schema, and a function that returns the record name of a payload."""
 
     schema_id = staticmethod(_schema_id)
 
@@ -69,6 +74,42 @@ class JsonReader(RegistrySerializer):
     def followed_versions(self) -> list[int]:
         """Return the versions that may once have been the newest for the data that it has read. It blocks."""
         return self._history.versions() if self._history else []
+
+    def origin(self, data: bytes) -> tuple[tuple[str, ...], str]:
+        """Return the subjects and the record name of data that it has decoded. Either is empty if it is not
+        known, as both are without `traced_names`.
+        """
+        if (found := self._origins.get(_schema_id(data) or 0)) is None:
+            return (), ""
+        subjects, name_of = found
+        name = name_of(data[PREFIX_BYTES:])
+        return subjects, name if len(name) <= _MAX_NAME else ""
+
+    def _reader_of(self, schema_id: int, schema: Schema) -> Reader:
+        if self._traced_names and schema_id not in self._origins:
+            self._learn_origin(schema_id, schema)
+        return super()._reader_of(schema_id, schema)
+
+    def _learn_origin(self, schema_id: int, schema: Schema) -> None:
+        try:
+            subjects = tuple(sorted({each.subject for each in self._client.places(schema_id, deleted=True)}))
+        except SchemaRegistryUnavailableError:
+            raise
+        except SchemaRegistryError as error:
+            log.info("the subjects of schema %d are not known: %s", schema_id, error.message)
+            return
+        if sum(map(len, subjects)) > _MAX_NAME:
+            return
+        if schema.type == "PROTOBUF":
+            form = self._compile_for_reading(schema_id, schema)
+            self._origins[schema_id] = subjects, lambda payload: form.descriptor_of(payload).full_name
+        else:
+            name = (
+                _title(schema)
+                if schema.type == "JSON"
+                else self._compile_for_reading(schema_id, schema).type.name
+            )
+            self._origins[schema_id] = subjects, lambda _payload: name
 
     def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
         reader = super()._follow(history, schema_id, schema)
@@ -131,6 +172,15 @@ def _warning_of_refusal(subject: str) -> Iterator[None]:
         log.warning(
             "masked or dropped fields may have other names in the subject %r: %s", subject, error.message
         )
+
+
+def _title(schema: Schema) -> str:
+    """Return a JSON Schema's `title`, which Confluent's serializers take for the record name, or nothing."""
+    with suppress(msgspec.DecodeError):
+        document = msgspec.json.decode(schema.text)
+        if isinstance(document, dict) and isinstance(title := document.get("title"), str):
+            return title
+    return ""
 
 
 def _time_text(value: object) -> str:

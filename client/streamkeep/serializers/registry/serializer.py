@@ -8,7 +8,7 @@ import threading
 import time
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from os import PathLike
 from typing import Any, Final, Literal, NamedTuple, Self
@@ -268,20 +268,18 @@ class RegistrySerializer:
                 self._missing_since_s.clear()
             self._missing_since_s[schema_id] = self._now_s()
             return None
+        with self._history_lock if self._history and schema.type != "JSON" else nullcontext():
+            reader = self._reader_of(schema_id, schema)
+            self._decoders[schema_id] = reader
+        return reader
+
+    def _reader_of(self, schema_id: int, schema: Schema) -> Reader:
         if schema.type == "JSON":
             column_type = json_schema_type(schema.text)
-            reader = Reader(
-                JSON.decode, lambda payload: (column_type, decode_leniently(payload)), column_type
-            )
-        elif self._history is None:
-            reader = own_reader(self._compile_for_reading(schema_id, schema))
-        else:
-            with self._history_lock:
-                reader = self._follow(self._history, schema_id, schema)
-                self._decoders[schema_id] = reader
-            return reader
-        self._decoders[schema_id] = reader
-        return reader
+            return Reader(JSON.decode, lambda payload: (column_type, decode_leniently(payload)), column_type)
+        if self._history is None:
+            return own_reader(self._compile_for_reading(schema_id, schema))
+        return self._follow(self._history, schema_id, schema)
 
     def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
         own, known, newest = self._compile_for_reading(schema_id, schema), dict(history.newest), None

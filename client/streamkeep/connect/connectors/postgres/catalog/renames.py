@@ -7,6 +7,7 @@ the columns' names and order.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import filterfalse
 
 from msgspec.structs import replace
 
@@ -36,9 +37,10 @@ def sent_names(columns: Sequence[Attribute]) -> list[str]:
 def check_catalog(table: str, columns: Sequence[Attribute], rules: FieldRules) -> None:
     """Raise Refused if a column was hidden under a former name, and is not under its present one."""
     for each in columns:
-        hidden = next(filter(rules.hides, each.former_names), None)
-        if hidden and each.is_sent and not each.is_dropped and not rules.hides(each.name):
-            raise _exposed(f"column {hidden} of {table} was renamed to {each.name}", hidden, each.name)
+        hidden = next(filterfalse(rules.exposes, each.former_names), None)
+        if hidden and each.is_sent and not each.is_dropped and rules.exposes(each.name):
+            cause = f"column {hidden} of {table} was renamed to {each.name}"
+            raise (_exposed if rules.hides(hidden) else _kept)(cause, hidden, each.name)
 
 
 def check_swap(table: str, old: Sequence[Attribute], new: Sequence[Attribute], rules: FieldRules) -> None:
@@ -64,7 +66,7 @@ def check_stream(table: str, columns: Sequence[Attribute], names: Sequence[str],
         hidden = list(filter(rules.hides, each.names))
         if hidden and not set(hidden) & set(candidates):
             for name in candidates:
-                if name in each.names or not (name in public or rules.hides(name)):
+                if rules.exposes(name) and (name in each.names or name not in public):
                     cause = f"unread changes of {table} may have column {hidden[0]} under the name {name}"
                     raise _exposed(cause, hidden[0], name)
 
@@ -73,4 +75,12 @@ def _exposed(cause: str, hidden: str, exposed: str) -> Refused:
     return Refused(
         f"{cause}, which no transform hides. Add '{exposed}' to the fields of the mask or drop transform, "
         f"and keep '{hidden}' there until the connector has caught up. Until then, the slot retains WAL"
+    )
+
+
+def _kept(cause: str, hidden: str, exposed: str) -> Refused:
+    return Refused(
+        f"{cause}, which `keep` publishes. To publish this column, add '{hidden}' to the fields of `keep` "
+        f"until the connector has caught up. Otherwise remove '{exposed}' there. "
+        "Until then, the slot retains WAL"
     )

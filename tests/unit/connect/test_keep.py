@@ -1,0 +1,48 @@
+"""`keep` publishes the listed fields and no others."""
+
+import json
+
+import pytest
+
+from streamkeep.connect import Record, Refused
+from streamkeep.connect.records import DecodedRecord
+from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.settings.schema import build
+from streamkeep.connect.settings.transforms import Keep, Mask, Rename
+from streamkeep.datatypes.field_changes import FieldChanges
+
+KEEP = Keep(frozenset({"id", "price"}))
+
+
+def test_listed_fields_keep_their_digits_and_types_and_the_others_leave_no_trace():
+    types = ("streamkeep.types", b"id=integer,ssn=text,price=decimal")
+    kept = KEEP(Record("t", b'{"id":1,"ssn":"x","price":1.10,"ID":2}', headers=[types]))
+    assert kept.value == b'{"id":1,"price":1.10}'
+    assert kept.headers == [("streamkeep.types", b"id=integer,price=decimal")]
+
+
+def test_a_tombstone_stays_one():
+    assert KEEP(Record("t", None, b"key")) == Record("t", None, b"key")
+
+
+def test_an_alias_does_not_publish_a_field():
+    changes = FieldChanges(aliases={"ssn": ["id"]})
+    assert KEEP(DecodedRecord("t", b'{"ssn":"x"}', value_changes=changes)).value == b"{}"
+
+
+def test_the_record_of_a_union_is_filtered_inside_its_wrapper():
+    value = b'{"shop.Sale":{"id":1,"ssn":"x"}}'
+    kept = KEEP(DecodedRecord("t", value, value_changes=FieldChanges(wrapper="shop.Sale")))
+    assert json.loads(kept.value) == {"shop.Sale": {"id": 1}}
+
+
+def test_an_empty_list_is_refused():
+    with pytest.raises(Refused, match="at least one field"):
+        build(Keep, {"fields": []})
+
+
+def test_a_field_that_the_input_lacks_or_that_keep_has_removed_is_reported():
+    rules = FieldRules([Rename({"cost": "price"}), KEEP, Mask(frozenset({"ssn"}))])
+    first, second = rules.unmatched(["key", "cost", "ssn"])
+    assert "'keep' names the field 'id'" in first
+    assert "'mask' names the field 'ssn'" in second
