@@ -28,6 +28,7 @@ SIZES = {
         "--without-kafka",
         {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000, "IDLE_GROUPS": 1, "IDLE_S": 0.1},
     ),
+    "bench.instructions.__main__": ("--rows kafka --peers none", {}),
     "bench.kafka_protocol": ("", {"LONE_RECORDS": 20, "LATENCY_S": 0.1, "IDLE_PARTITIONS": 2, "IDLE_S": 0.1}),
     "bench.lockstep": ("--rounds 1 --peers none", {"PARTITIONS": 32, "REQUESTS": {1: 6, 32: 6}}),
     "bench.metadata_rate": ("1", {}),
