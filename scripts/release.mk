@@ -2,6 +2,8 @@
 .PHONY: site dist chart push kind-image check-tag workflows
 TOOLS   := $(VENV)/publish
 CHART   := deploy/helm/streamkeep
+# The Python of the second image, for servers: the newest for which every extra has a wheel.
+SERVER_PYTHON := 3.14
 VERSION  = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 
 $(TOOLS)/.synced: pyproject.toml uv.lock | $(BIN)/uv
@@ -24,10 +26,13 @@ chart: ## Check the Helm chart and package it into dist/; needs helm (REGISTRY)
 	helm package --destination dist dist/chart
 	rm -r dist/chart
 
-push: chart ## Build the image, and upload it and the chart; needs docker and helm (REGISTRY)
+push: chart ## Build both images, and upload them and the chart; needs docker and helm (REGISTRY)
 	@test -n "$(REGISTRY)" || { echo 'usage: make push REGISTRY=HOST/NAMESPACE'; exit 2; }
 	docker build --file deploy/docker/Dockerfile --tag $(REGISTRY)/streamkeep:$(VERSION) .
+	docker build --file deploy/docker/Dockerfile --tag $(REGISTRY)/streamkeep:$(VERSION)-python$(SERVER_PYTHON) \
+		--build-arg BASE=docker.io/library/python:$(SERVER_PYTHON)-slim --build-arg COMPILER=docker.io/library/python:$(SERVER_PYTHON) .
 	docker push $(REGISTRY)/streamkeep:$(VERSION)
+	docker push $(REGISTRY)/streamkeep:$(VERSION)-python$(SERVER_PYTHON)
 	helm push dist/streamkeep-*.tgz oci://$(REGISTRY)/charts
 
 kind-image: ## Build the image and load it into a cluster of kind, for `make kubernetes`; needs docker and kind
