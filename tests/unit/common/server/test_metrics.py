@@ -2,10 +2,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+import prometheus_client
 import pytest
 
 from streamkeep_common.server import metrics as module
@@ -130,3 +132,19 @@ async def test_a_wildcard_address_serves_both_ip_versions(wildcard) -> None:
     found = listening.family, listening.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
     await endpoint.stop()
     assert found == (socket.AF_INET6, 0)
+
+
+def test_a_histogram_is_rendered_as_prometheus_clients_own() -> None:
+    metrics, registry, buckets = Metrics(), prometheus_client.CollectorRegistry(), (0.001, 0.01, 1, 2.5)
+    ours = metrics.histogram("flush_seconds", "Time of a flush.", buckets=buckets)
+    theirs = prometheus_client.Histogram(
+        "streamkeep_flush_seconds", "Time of a flush.", registry=registry, buckets=buckets
+    )
+    for value in (0, 0.001, 0.002, 0.01, 2, 2.5, 99):
+        ours.observe(value)
+        theirs.observe(value)
+
+    def lines(text: bytes) -> list[bytes]:
+        return re.findall(rb".*streamkeep_flush_seconds.*", re.sub(rb"_created \d.*", b"_created", text))
+
+    assert lines(metrics.render()) == lines(prometheus_client.generate_latest(registry))
