@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Protocol, TypeVar
 
 from google.protobuf.message import Message
@@ -19,6 +20,7 @@ from streamkeep_common.errors import StreamkeepError, UnavailableError, UnknownS
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import ClientStream, RpcError, Status
+from streamkeep_common.seams.receiving import receive_each
 from streamkeep_common.seams.running_time import RunningTimeout
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
@@ -65,7 +67,7 @@ class StreamHandler(Protocol[Q_co, R_contra]):
         ...
 
     def on_message(self, message: R_contra) -> Awaitable[None] | None:
-        """Handle one received message. The result, if any, is awaited before the next one is received."""
+        """Handle one received message, as a `seams.receiving.Handler`."""
         ...
 
     def on_silence(self) -> None:
@@ -110,17 +112,23 @@ async def _receive_loop(stream: ClientStream[Q, R], handler: StreamHandler[Q, R]
     while True:
         try:
             async with RunningTimeout(patience_s) as timeout:
-                while (message := await stream.receive()) is not None:
-                    timeout.restart(SILENCE_S)
-                    if (pause := handler.on_message(message)) is not None:
-                        timeout.pause()
-                        await pause
-                        timeout.restart(SILENCE_S)
-                    del message  # Otherwise each of a gateway's many streams would keep its last batch.
+                await receive_each(stream, partial(_take, handler, timeout))
                 return
         except TimeoutError:
             patience_s = STILL_SILENT_S
             handler.on_silence()
+
+
+def _take(handler: StreamHandler[Q, R], timeout: RunningTimeout, message: R) -> Awaitable[None] | None:
+    timeout.restart(SILENCE_S)
+    pause = handler.on_message(message)
+    return None if pause is None else _wait_out(pause, timeout)
+
+
+async def _wait_out(pause: Awaitable[None], timeout: RunningTimeout) -> None:
+    timeout.pause()
+    await pause
+    timeout.restart(SILENCE_S)
 
 
 async def _catch(direction: Callable[[], Awaitable[None]]) -> StreamkeepError:

@@ -119,10 +119,11 @@ class FetchStream(SubscriptionStream[FetchRequest, FetchResponse, S], ABC):
         pause_s = message.next_heartbeat_ms / 1_000
         self.silence.end()
         self._quiet_until_s = pause_s and self._clock.monotonic() + pause_s + STILL_SILENT_S
-        for fetched in message.partitions:
+        for fetched in message.partitions[:]:
             # A subscription may have been stopped while this response was in flight.
             if (subscriber := self.subscriptions.get(fetched.subscription)) is not None:
-                if fetched.error.code or fetched.HasField("preferred_replica"):
+                has_failed = fetched.HasField("error") and fetched.error.code
+                if has_failed or fetched.HasField("preferred_replica"):
                     del self.subscriptions[fetched.subscription]
                 self.on_fetched(subscriber, fetched)
         if message.HasField("closing"):

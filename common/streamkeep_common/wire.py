@@ -6,6 +6,8 @@ Protobuf therefore serializes the small fields, and a large field is appended un
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 _BYTES = [bytes((value,)) for value in range(256)]
 _TAGS = [_BYTES[number << 3 | 2] for number in range(16)]  # wire type 2: length-delimited
 
@@ -17,6 +19,12 @@ def field(number: int, *contents: bytes) -> tuple[bytes, ...]:
     """
     size = sum(map(len, contents))
     return (_TAGS[number], _BYTES[size] if size < 0x80 else varint(size), *contents)
+
+
+@lru_cache(maxsize=2048)  # Small batches have few sizes.
+def head(number: int, size: int) -> bytes:
+    """Return the tag and the length that begin a bytes or message field with this field number (1 to 15)."""
+    return _TAGS[number] + varint(size)
 
 
 def tag(number: int) -> bytes:

@@ -16,7 +16,8 @@ FRAMES = st.one_of(
 
 
 def written(frame: Frame) -> bytes:
-    return HEADER.pack(len(frame.payload), frame.kind) + frame.payload
+    kind, payload = frame
+    return HEADER.pack(len(payload), kind) + payload
 
 
 def read(data: bytes, cuts: list[int]) -> list[Frame]:
@@ -37,7 +38,7 @@ def read(data: bytes, cuts: list[int]) -> list[Frame]:
 )
 def test_frames_come_out_as_they_went_in(kinds_and_sizes: list[tuple[Kind, int]], cuts: list[int]) -> None:
     cuts = [max(cut, 500) for cut in cuts] if sum(size for _, size in kinds_and_sizes) > 10_000 else cuts
-    frames = [Frame(kind, bytes([number]) * size) for number, (kind, size) in enumerate(kinds_and_sizes)]
+    frames = [(kind, bytes([number]) * size) for number, (kind, size) in enumerate(kinds_and_sizes)]
     assert read(b"".join(map(written, frames)), cuts) == frames
 
 
@@ -63,7 +64,7 @@ def test_garbage_gives_frames_or_an_error_and_nothing_else(garbage: bytes, cut: 
         frames = read(garbage, [cut])
     except FrameError:
         return
-    assert sum(HEADER.size + len(frame.payload) for frame in frames) <= len(garbage)
+    assert sum(HEADER.size + len(payload) for _, payload in frames) <= len(garbage)
 
 
 def test_memory_is_taken_for_what_has_arrived_and_not_for_what_is_claimed() -> None:
@@ -77,4 +78,4 @@ def test_memory_is_taken_for_what_has_arrived_and_not_for_what_is_claimed() -> N
         assert room <= max(received, 65_536)
         frames = reader.take(room)
         received += room
-    assert [len(frame.payload) for frame in frames] == [MAX_MESSAGE_BYTES]
+    assert [len(payload) for _, payload in frames] == [MAX_MESSAGE_BYTES]

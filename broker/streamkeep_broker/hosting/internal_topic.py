@@ -27,6 +27,7 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_common.errors import NotLeaderError, StreamkeepError
 from streamkeep_common.records import decode_batch, encode_batch
+from streamkeep_common.records.frame import produced_header
 from streamkeep_common.seams import Clock
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
 from streamkeep_proto.v1.records_pb2 import LogSegment
@@ -177,8 +178,11 @@ class _LeaderLog:
             producer_id=NO_PRODUCER,
             producer_epoch=0,
             base_sequence=0,
-        ).whole()
-        self.partition.append(batch, batch.records, leader_epoch=0, pending=pending, is_own=True)
+        )
+        payload = b"".join(batch.records)
+        self.partition.append(
+            produced_header(batch.produced, payload), payload, leader_epoch=0, pending=pending, is_own=True
+        )
         if pending.error is not None and pending.base_offset < 0:
             pending.stored.cancel()  # it may be completed later, and nothing awaits it
             raise pending.error

@@ -37,8 +37,8 @@ class RetentionClock:
 
         A backward jump of the wall clock takes effect immediately, but a forward jump only after an hour.
         """
-        self._observe()
-        return self._time_ms(self._earliest_s)
+        now_s = self._observe()
+        return round((now_s + self._earliest_s) * 1000)
 
     def expiry_time_ms(self, retention_ms: int) -> int:
         """Return the time by which to decide whether producer ids or committed offsets have expired.
@@ -57,9 +57,9 @@ class RetentionClock:
         """
         # Unlike `now_ms`, this follows a forward jump of the wall clock immediately. A timestamp from before
         # the jump would later make the state look too old.
-        self._observe()
+        now_s = self._observe()
         is_behind = self._settled_s - self._wall_s > STEP_S
-        return self._time_ms(self._settled_s if is_behind else self._wall_s)
+        return round((now_s + (self._settled_s if is_behind else self._wall_s)) * 1000)
 
     def coordinator_reports(self, time_ms: int) -> None:
         """Record the coordinator's wall-clock time.
@@ -77,18 +77,21 @@ class RetentionClock:
             self._note_step(self._wall_s - self._coordinator_s, "the coordinator's clock")
             self._earliest_s = min(self._earliest_s, self._coordinator_s)
 
-    def _observe(self) -> None:
-        wall_s = self._offset_s(self._clock.now_ms())
+    def _observe(self) -> float:
+        """Compare the wall clock with the monotonic one, and return the latter's time."""
+        time_ms, now_s = self._clock.now_ms(), self._clock.monotonic()
+        wall_s = time_ms / 1000 - now_s
         if abs(wall_s - self._wall_s) > STEP_S:
             self._note_step(wall_s - self._wall_s, "its previous reading")
         self._wall_s = wall_s
-        if self._clock.monotonic() - self._stepped_at_s < TRUSTED_AFTER_S:
+        if now_s - self._stepped_at_s < TRUSTED_AFTER_S:
             self._earliest_s = min(self._earliest_s, wall_s)
-            return
+            return now_s
         self._earliest_s = wall_s
         # `stamp_ms` ignores a backward jump for as long as the coordinator's clock contradicts that jump.
         supported_s = wall_s if self._coordinator_s is None else min(self._settled_s, self._coordinator_s)
         self._settled_s = supported_s if supported_s - wall_s > STEP_S else wall_s
+        return now_s
 
     def _note_step(self, step_s: float, reference: str) -> None:
         self._stepped_at_s = self._clock.monotonic()
@@ -103,6 +106,3 @@ class RetentionClock:
 
     def _offset_s(self, time_ms: int) -> float:
         return time_ms / 1000 - self._clock.monotonic()
-
-    def _time_ms(self, offset_s: float) -> int:
-        return round((self._clock.monotonic() + offset_s) * 1000)

@@ -5,8 +5,6 @@ They store the consumer offsets that a transaction is going to commit, and write
 
 from __future__ import annotations
 
-import asyncio
-
 from streamkeep_broker.groups import pending_offsets
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.replication.own_appends import append_marker
@@ -22,6 +20,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_TRANSACTION_GROUPS, MAX_TRANSACTION_PARTITIONS
 from streamkeep_common.seams import CallInfo
+from streamkeep_common.tasks import gather_results
 from streamkeep_proto.v1.transactions_pb2 import (
     StageOffsetsRequest,
     StageOffsetsResponse,
@@ -70,7 +69,7 @@ class ParticipantsService:
             raise InvalidRequestError(
                 f"too many transaction participants: {len(participants)} partitions and groups"
             )
-        errors = await asyncio.gather(*(self._write_marker(each, request) for each in participants))
+        errors = await gather_results([self._write_marker(each, request) for each in participants])
         return WriteMarkersResponse(
             error=next((to_proto(error) for error in errors if error is not None), None),
             stored=pack(each for each, error in zip(participants, errors, strict=True) if error is None),

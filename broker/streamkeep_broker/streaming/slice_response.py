@@ -8,29 +8,25 @@ therefore serializes only an item's small fields, and the log bytes are appended
 from __future__ import annotations
 
 from streamkeep_common.seams import Pieces
-from streamkeep_common.wire import tag, varint
+from streamkeep_common.wire import head
 from streamkeep_proto.v1.broker_pb2 import FetchedPartition
 from streamkeep_proto.v1.replication_pb2 import ReplicaPush
 
 # The target size of a response; a batch that crosses it is sent whole. Larger responses are no faster.
 RESPONSE_BYTES = 1024 * 1024
 
-_ITEM = tag(1)  # FetchResponse.partitions, ReplicateResponse.pushes
-_SLICE = tag(15)  # FetchedPartition.data, ReplicaPush.frames
+_ITEM = 1  # FetchResponse.partitions, ReplicateResponse.pushes
+_SLICE = 15  # FetchedPartition.data, ReplicaPush.frames
 
 
 class ResponseBuilder:
     """Builds one fetch or replication response from per-partition items, without re-encoding log bytes."""
 
     def __init__(self, target_bytes: int = RESPONSE_BYTES) -> None:
-        self._target_bytes = target_bytes
-        self._pieces: list[bytes] = []
+        self.pieces: list[bytes] = []
+        """The serialized items. A response without any serves as a heartbeat."""
         self.room_bytes = target_bytes
         """The number of bytes that may still be added. At zero or less, the response should be sent."""
-
-    @property
-    def size_bytes(self) -> int:
-        return self._target_bytes - self.room_bytes
 
     def add(self, item: FetchedPartition | ReplicaPush, data: bytes = b"") -> None:
         """Add one partition's item to the response.
@@ -39,16 +35,11 @@ class ResponseBuilder:
         """
         header, data_bytes = item.SerializeToString(), len(data)
         if data:
-            header += _SLICE + varint(data_bytes)
+            header += head(_SLICE, data_bytes)
         size_bytes = len(header) + data_bytes
-        self._pieces += _ITEM + varint(size_bytes) + header, data
+        self.pieces += head(_ITEM, size_bytes), header, data
         self.room_bytes -= size_bytes
 
     def finish(self, tail: bytes = b"") -> Pieces:
-        """Return the serialized response as a sequence of byte strings. Use a new builder for the next
-        response.
-
-        `tail` holds further serialized fields to append. A response without items serves as a heartbeat.
-        """
-        pieces, self._pieces = self._pieces, []
-        return (*pieces, tail)
+        """Return the serialized response as a sequence of byte strings, with the further fields in `tail`."""
+        return (*self.pieces, tail)

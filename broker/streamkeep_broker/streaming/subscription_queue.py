@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Generic, TypeVar
 
 from streamkeep_common.errors import InvalidRequestError
@@ -41,6 +41,8 @@ class SubscriptionQueue(Generic[T]):
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._subscriptions: dict[int, T] = {}
+        self.get: Callable[[int], T | None] = self._subscriptions.get
+        """Returns the subscription with an id, or None if it has ended."""
         self._queue: deque[T] = deque()
         self._watermark_updates: dict[int, T] = {}
 
@@ -49,10 +51,6 @@ class SubscriptionQueue(Generic[T]):
 
     def __iter__(self) -> Iterator[T]:
         return iter(self._subscriptions.values())
-
-    def get(self, subscription_id: int) -> T | None:
-        """Return the subscription with this id, or None if it has ended."""
-        return self._subscriptions.get(subscription_id)
 
     def check_new(self, subscription_id: int) -> None:
         """Raise InvalidRequestError if the id is in use or the stream has too many subscriptions."""

@@ -3,7 +3,7 @@
 All work of one kind shares a turn, however many clients ask for it. The step that uses the turn up starts a
 pause, and its task then goes behind those that were waiting.
 
-A write takes about ten iterations of the loop from its socket to its response, so with short pauses it waits
+A write takes several iterations of the loop from its socket to its response, so with short pauses it waits
 for several turns. While small writes are arriving, bulk work therefore *gives way*: it ends its turns early,
 and pauses for longer.
 """
@@ -79,22 +79,39 @@ class Turn:
         self._earned_s = 0.0
         self._resumed = asyncio.Event()
 
+    @property
+    def is_open(self) -> bool:
+        """Whether a step may run now. A callback that has used the turn up leaves the pause to its task."""
+        outer = self._outer
+        return not (self.is_paused or outer.is_paused) and outer._used_s < outer._length_s
+
     async def run(self, step: Callable[[], T], *, gives_way: bool = False) -> tuple[T, float]:
         """Call `step` in this turn, and return its result and its duration in seconds."""
-        outer = self._outer
-        while self.is_paused or outer.is_paused:
+        while self.is_paused or self._outer.is_paused:
             self.waiting += 1
             try:
-                await (self if self.is_paused else outer)._resumed.wait()
+                await (self if self.is_paused else self._outer)._resumed.wait()
             finally:
                 self.waiting -= 1
         began_s = self._clock.monotonic()
         result = step()
         took_s = self._clock.monotonic() - began_s
+        if self.spend(took_s) or gives_way:
+            await self.rest(took_s, gives_way=gives_way)
+        return result, took_s
+
+    def spend(self, took_s: float) -> bool:
+        """Count a step that ran while the turn was open, and return whether its caller must `rest` now."""
+        outer = self._outer
         self._used_s += took_s
         if outer is not self:
             outer._used_s += took_s
-        if outer._used_s >= outer._length_s:
+        return self._used_s >= self._length_s or outer._used_s >= outer._length_s
+
+    async def rest(self, took_s: float, *, gives_way: bool = False) -> None:
+        """Take the pauses that are due after a step of this duration."""
+        outer = self._outer
+        if outer._used_s >= outer._length_s and not outer.is_paused:
             await outer._pause(1)
         if gives_way and self._must_give_way():
             await self._pause(PAUSE_ITERATIONS)
@@ -102,7 +119,6 @@ class Turn:
             await self._pause(1)
         if took_s >= LONG_S:
             await self._clock.sleep(took_s)
-        return result, took_s
 
     async def give_way(self) -> None:
         """End the turn early if small writes are arriving."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from random import Random
 
@@ -13,6 +12,7 @@ from streamkeep_common.errors import StreamkeepError, raise_if_error
 from streamkeep_common.methods import WRITE_MARKERS
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.seams import Clock
+from streamkeep_common.tasks import gather_results
 from streamkeep_proto.v1.transactions_pb2 import (
     TRANSACTION_PREPARE_COMMIT,
     TransactionRecord,
@@ -40,8 +40,8 @@ class MarkerSender:
         backoff = Backoff(_RETRY, self._rng)
         while True:
             leaders = self._by_leader(missing)
-            await asyncio.gather(
-                *(self._send_to(leader, led, record, missing) for leader, led in leaders.items())
+            await gather_results(
+                [self._send_to(leader, led, record, missing) for leader, led in leaders.items()]
             )
             if not missing:
                 return

@@ -66,6 +66,8 @@ class Cursor:
         """Return the unread records of the batch that is being iterated over to their partition's buffer.
         Returns False if there are none.
         """
+        if self._batch is None:
+            return False
         self.in_progress |= self._current_record()
         left, batch = length_hint(self.records), self._batch
         self._batch, self.records = None, iter(())

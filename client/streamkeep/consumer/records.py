@@ -80,10 +80,9 @@ class ConsumedBatch(Generic[K, V]):
         "values",
     )
 
-    def __init__(
+    def __init__(  # noqa: PLR0917 - keyword arguments would double the cost of each batch
         self,
         topic_partition: TopicPartition,
-        *,
         offsets: Sequence[int],
         timestamps_ms: Sequence[int],
         keys: Sequence[K | None] | None,
@@ -92,6 +91,7 @@ class ConsumedBatch(Generic[K, V]):
         leader_epoch: int,
         next_offset: int,
         size_bytes: int,
+        *,
         finished: bool = False,
         source: object = None,
     ) -> None:
@@ -118,23 +118,21 @@ class ConsumedBatch(Generic[K, V]):
     ) -> ConsumedBatch[bytes, bytes]:
         """Build a batch from decoded columns. Raises CorruptDataError if their lengths differ."""
         count = len(columns.offsets)
-        lengths = {
-            len(columns.values),
-            len(columns.timestamps_ms),
-            count if columns.keys is None else len(columns.keys),
-        }
-        if lengths != {count}:
+        keys = columns.keys
+        if not count == len(columns.values) == len(columns.timestamps_ms) or (
+            keys is not None and len(keys) != count
+        ):
             raise CorruptDataError(f"batch at offset {columns.base_offset}: its columns differ in length")
         return ConsumedBatch(
             topic_partition,
-            offsets=columns.offsets,
-            timestamps_ms=columns.timestamps_ms,
-            keys=columns.keys,
-            values=columns.values,
-            headers=columns.headers,
-            leader_epoch=columns.leader_epoch,
-            next_offset=next_offset,
-            size_bytes=size_bytes,
+            columns.offsets,
+            columns.timestamps_ms,
+            keys,
+            columns.values,
+            columns.headers,
+            columns.leader_epoch,
+            next_offset,
+            size_bytes,
             source=source,
         )
 

@@ -218,8 +218,7 @@ class PartitionQueue:
         if needed <= 0:
             return True
         step = min(_RESERVE_BYTES, batch.reserved or _FIRST_RESERVE_BYTES, self._batch_bytes - batch.reserved)
-        step = max(needed, step)
-        if not self._pool.take(step):
+        if step <= needed or not self._pool.take(step):
             step = needed
             if not self._pool.take(step):
                 return False

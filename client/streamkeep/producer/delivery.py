@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Generator, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple, overload
 
 from streamkeep_common.errors import StreamkeepError
@@ -31,7 +32,8 @@ class RecordMetadata(NamedTuple):
     timestamp_ms: int
 
 
-class _Outcome(NamedTuple):
+@dataclass(slots=True)
+class _Outcome:
     """The outcome of the records from `first` up to `end` (exclusive)."""
 
     first: int
@@ -166,8 +168,10 @@ class Delivery:
         return self._receipt.error(self._index)
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        yield from self._receipt.wait(self._index).__await__()
-        return self._receipt.metadata(self._index)
+        receipt, index = self._receipt, self._index
+        if receipt._outcome(index) is None:
+            yield from receipt.wait(index).__await__()
+        return receipt.metadata(index)
 
 
 def delivery_of(receipt: Receipt, index: int) -> Delivery:

@@ -26,7 +26,8 @@ from collections import deque
 from collections.abc import Iterable
 from enum import Enum, auto
 
-from streamkeep.producer.batch import Batch, sequence_after
+from streamkeep.producer.batch import Batch
+from streamkeep_common.limits import MAX_SEQUENCE
 
 
 class Verdict(Enum):
@@ -96,9 +97,7 @@ class Sequencer:
             if self._gap:
                 self._raise_epoch()
             batch.epoch, batch.sequence = self.epoch, self._next_sequence
-            following = sequence_after(self._next_sequence, batch.record_count)
-            assert following is not None
-            self._next_sequence = following
+            self._next_sequence = (self._next_sequence + batch.record_count) & MAX_SEQUENCE
         self.in_flight += 1
         batch.unrefused += 1
         return batch

@@ -286,6 +286,10 @@ class ByteStream(Protocol):
         """
         ...
 
+    def read_now(self, size: int) -> bytes | None:
+        """Like `read`, but return None if that many bytes have not arrived yet."""
+        ...
+
     def write(self, data: bytes) -> None:
         """Queue data for sending. It is discarded if the connection has closed."""
         ...

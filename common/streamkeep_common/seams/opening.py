@@ -10,6 +10,7 @@ from collections.abc import Coroutine
 from typing import Any, Generic
 
 from streamkeep_common.seams.network import ClientStream, Pieces, Q, R, RpcError, Status
+from streamkeep_common.seams.receiving import Handler, receive_each
 from streamkeep_common.tasks import start_task
 
 
@@ -57,6 +58,9 @@ class _Opening(Generic[Q, R]):
 
     async def receive(self) -> R | None:
         return await (self._stream or await self._opened()).receive()
+
+    async def receive_each(self, handle: Handler[R]) -> None:
+        await receive_each(self._stream or await self._opened(), handle)
 
     async def half_close(self) -> None:
         await (self._stream or await self._opened()).half_close()

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -23,6 +24,7 @@ from streamkeep_common.seams import (
 )
 from streamkeep_common.seams.network import ANONYMOUS, Connection, StreamHandler, UnaryHandler
 from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.seams.receiving import receive_each
 from streamkeep_common.seams.tls.accepting import ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.pending import PendingConnections
@@ -170,6 +172,7 @@ class _AuthenticatedStream:
     def __init__(self, stream: ServerStream[Any, Any], info: CallInfo) -> None:
         self.info = info
         self.receive = stream.receive
+        self.receive_each = partial(receive_each, stream)
         self.send = stream.send
 
 

@@ -85,7 +85,7 @@ def forget_producers() -> Iterator[None]:
 
     def begin(self: Leadership, *arguments: Any, **named: Any) -> None:
         rightly(self, *arguments, **named)
-        self._log.producers._states.clear()
+        self._log.producers.by_id.clear()
 
     with patch.object(Leadership, "__init__", begin):
         yield

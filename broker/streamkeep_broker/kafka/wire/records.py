@@ -7,7 +7,18 @@ from typing import Final
 
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.primitives import MalformedError
-from streamkeep_broker.kafka.wire.schema import NO_UUID, Api, Int8, Int16, Int32, Int64, Uuid, field, message
+from streamkeep_broker.kafka.wire.schema import (
+    NO_UUID,
+    Api,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Uuid,
+    field,
+    message,
+    positional_message,
+)
 from streamkeep_common.limits import MIB
 
 READ_UNCOMMITTED: Final = 0
@@ -31,13 +42,13 @@ def hide_storage_errors(partitions: Iterable[PartitionProduceResponse | Partitio
             each.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-@message
+@positional_message
 class PartitionProduceData:
     index: Int32
     records: bytes | None
 
 
-@message
+@positional_message
 class TopicProduceData:
     name: str
     partition_data: Sequence[PartitionProduceData]
@@ -57,7 +68,7 @@ class RecordError:
     batch_index_error_message: str | None = None
 
 
-@message
+@positional_message
 class PartitionProduceResponse:
     index: Int32
     error_code: Int16 = 0
@@ -68,13 +79,13 @@ class PartitionProduceResponse:
     error_message: str | None = field(since=8, default=None)
 
 
-@message
+@positional_message
 class TopicProduceResponse:
     name: str
     partition_responses: Sequence[PartitionProduceResponse]
 
 
-@message
+@positional_message
 class ProduceResponse:
     responses: Sequence[TopicProduceResponse]
     throttle_time_ms: Int32 = field(since=1, default=0)

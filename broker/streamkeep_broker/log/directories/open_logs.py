@@ -28,6 +28,8 @@ class OpenLogs:
         self._recent = RecentFrames()
         self._logs: dict[Key, PartitionLog] = {}
         self._log_dirs: dict[PartitionLog, OpenDirectory] = {}
+        self.open_directory_of = self._log_dirs.__getitem__
+        """Returns the directory that holds a log. Raises KeyError if the log has been removed."""
 
     def __iter__(self) -> Iterator[PartitionLog]:
         return iter(self._logs.values())
@@ -38,10 +40,6 @@ class OpenLogs:
     def get(self, key: Key) -> PartitionLog | None:
         """Return the partition's log, or None if this broker has no log for it."""
         return self._logs.get(key)
-
-    def open_directory_of(self, log: PartitionLog) -> OpenDirectory:
-        """Return the directory that holds the log. Raises KeyError if the log has been removed."""
-        return self._log_dirs[log]
 
     def recover(
         self,

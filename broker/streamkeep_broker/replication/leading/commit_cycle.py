@@ -4,8 +4,8 @@ Three events only record a fact: a log has grown, a flush has ended, or a follow
 then runs each stage as a loop over all partitions that are due. A partition is handled once however many of
 its batches or events share the pass, and each stage's code stays in the processor's caches.
 
-A batch meets two passes or more. The first pushes and flushes it. Its flushes and acknowledgements bring
-further ones, and the last of those releases and answers it.
+A batch usually meets two passes. The first pushes and flushes it. The last of its flushes and
+acknowledgements brings the second, which releases and answers it.
 
 This module performs no I/O.
 """
@@ -77,7 +77,7 @@ class CommitCycle:
             self._schedule()
 
     def stored(self, led: Led) -> None:
-        """Record that the leader has flushed, or a follower has acknowledged, more of the partition."""
+        """Record that the partition may have more records that all its in-sync replicas have stored."""
         self._stored[led] = None
         if not self._is_due:
             self._schedule()
@@ -111,8 +111,8 @@ class CommitCycle:
         for led in grown:
             led.request_flush()
 
-        # A batch that needs neither a flush nor a follower is committed as soon as it is appended.
-        self.commit(grown | stored)
+        if stored:
+            self.commit(stored)
 
     def commit(self, due: Iterable[Led]) -> None:
         """Run the last two stages. A partition calls this itself after a rare event, such as a new ISR."""

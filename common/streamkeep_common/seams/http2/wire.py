@@ -12,6 +12,7 @@ from h2.errors import ErrorCodes
 
 from streamkeep_common.limits import MAX_MESSAGE_BYTES
 from streamkeep_common.seams.headers import to_pairs
+from streamkeep_common.seams.messages import checked_size
 from streamkeep_common.seams.network import Headers, Pieces, RpcError, Status
 
 Fields = list[tuple[str, str]]
@@ -44,7 +45,8 @@ def request_fields(path: str, headers: Headers, timeout_s: float) -> Fields:
 
 
 def with_prefix(message: Pieces) -> bytes:
-    return b"".join((_PREFIX.pack(False, sum(map(len, message))), *message))
+    """Raises RpcError if the message is too large."""
+    return b"".join((_PREFIX.pack(False, checked_size(message)), *message))
 
 
 def take_messages(received: bytearray) -> Iterator[bytearray]:

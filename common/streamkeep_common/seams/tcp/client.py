@@ -13,8 +13,8 @@ from streamkeep_common.seams.messages import parse, serialize_in_pieces
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
 from streamkeep_common.seams.running_time import RunningTimeout
 from streamkeep_common.seams.tcp.addresses import connect, hang_up
-from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
-from streamkeep_common.seams.tcp.stream import StreamEnd
+from streamkeep_common.seams.tcp.frames import FrameError, Kind
+from streamkeep_common.seams.tcp.stream import Payload, StreamEnd
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.tasks import start_task
 
@@ -41,7 +41,7 @@ CONNECT_TIMEOUT_S: Final = 1.0
 _STATUSES: Final = {status.value: status for status in Status}
 
 
-class TcpClientStream(StreamEnd, Generic[Q, R]):
+class TcpClientStream(StreamEnd[R], Generic[Q, R]):
     """A `seams.ClientStream` on its own TCP connection."""
 
     def __init__(
@@ -69,7 +69,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
             if not self._connecting.done():
                 await self._connected()
             if self._may_send():
-                self._write(Kind.MESSAGE, *pieces)
+                self._write(Kind.MESSAGE, pieces)
                 if self._is_full:
                     await self._wait_for_room()
         except asyncio.CancelledError:
@@ -78,9 +78,8 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
         if not self._may_send():
             raise self._end_error()
 
-    async def receive(self) -> R | None:
-        data = await self._next()
-        return None if data is None else parse(self._response_type, data, Status.INTERNAL)
+    def _parse(self, payload: Payload) -> R:
+        return parse(self._response_type, payload, Status.INTERNAL)
 
     async def half_close(self) -> None:
         self._half_closed = True
@@ -105,7 +104,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
     async def _connect(self) -> None:
         try:
             await connect(self._endpoint.address, self._protocol, CONNECT_TIMEOUT_S)
-            self._write(Kind.OPEN, self._opening)
+            self._write(Kind.OPEN, (self._opening,))
             async with RunningTimeout(CONNECT_TIMEOUT_S):
                 await self._greeting.wait()
         except Exception as error:  # any error must reach the callers that wait for this stream
@@ -123,26 +122,23 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
         if not self._connecting.done():
             await asyncio.wait((self._connecting,))
 
-    def _take(self, frame: Frame) -> None:
-        if not self._greeting.is_set():
-            self._greeted(frame)
-        elif frame.kind is Kind.MESSAGE:
-            self._deliver(frame.payload)
-        elif frame.kind is Kind.END and frame.payload:
-            self._end(_error_of(frame.payload))
+    def _take(self, kind: Kind, payload: Payload) -> None:
+        if not self._is_open:
+            self._greeted(kind, payload)
+        elif kind is Kind.END and payload:
+            self._end(_error_of(payload))
         else:
-            raise FrameError(
-                f"the server sent an unexpected frame of kind {frame.kind} and {len(frame.payload)} bytes"
-            )
+            raise FrameError(f"the server sent an unexpected frame of kind {kind} and {len(payload)} bytes")
 
-    def _greeted(self, frame: Frame) -> None:
-        if frame.kind is not Kind.GREETING:
+    def _greeted(self, kind: Kind, listener_id: Payload) -> None:
+        if kind is not Kind.GREETING:
             raise FrameError("the peer is not a Streamkeep server")
-        if self._endpoint.listener_id and self._endpoint.listener_id != frame.payload:
+        if self._endpoint.listener_id and self._endpoint.listener_id != listener_id:
             raise FrameError(
                 f"the server at {self._endpoint.address} is not the broker that advertised this address: "
                 "check the broker's record port and any port forwarding"
             )
+        self._is_open = True
         self._greeting.set()
 
     def _lose(self, reason: str) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 
 from streamkeep_common.limits import KIB, MAX_MESSAGE_BYTES
 
@@ -53,11 +53,8 @@ class Kind(IntEnum):
 _KINDS: Final = {kind.value: kind for kind in Kind}
 
 
-class Frame(NamedTuple):
-    """One unit of the TCP transport's protocol: a protobuf message, or a control frame such as OPEN."""
-
-    kind: Kind
-    payload: bytes | bytearray
+Frame = tuple[Kind, bytes | bytearray]
+"""One unit of the TCP transport's protocol: a protobuf message, or a control frame such as OPEN."""
 
 
 class FrameError(Exception):
@@ -110,7 +107,7 @@ class FrameReader:
             return []
         self._trusted_bytes = max(self._trusted_bytes, self._end)
         self._large, self._end = None, 0
-        return [Frame(Kind.MESSAGE, payload)]
+        return [(Kind.MESSAGE, payload)]
 
     def _take_small(self) -> list[Frame]:
         small, begin, end = self._small, 0, self._end
@@ -127,7 +124,7 @@ class FrameReader:
                 self._begin_large(size, small[payload:end])
                 return frames
             begin = payload + size
-            frames.append(Frame(kind, small[payload:begin].tobytes()))
+            frames.append((kind, small[payload:begin].tobytes()))
         self._end = end - begin
         if self._end:  # Move the partial frame to the front, to make room for the rest of it.
             small[: self._end] = small[begin:end]

@@ -5,18 +5,24 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections import deque
-from typing import Final, cast
+from collections.abc import Awaitable
+from typing import Final, Generic, TypeVar, cast
 
 from streamkeep_common.limits import KIB, MIB
-from streamkeep_common.seams.network import MESSAGE_BYTES, RpcError
+from streamkeep_common.seams.messages import checked_size
+from streamkeep_common.seams.network import MESSAGE_BYTES, Pieces, RpcError
+from streamkeep_common.seams.receiving import Handler
 from streamkeep_common.seams.tcp.addresses import DEAD_AFTER_MS, extend_user_timeout, notice_dead_peer
-from streamkeep_common.seams.tcp.frames import HEADER, Frame, FrameError, FrameReader, Kind
+from streamkeep_common.seams.tcp.frames import HEADER, FrameError, FrameReader, Kind
 
 WINDOW_BYTES: Final = MIB
 """Reading from the socket pauses when this many bytes are unread. The last message may exceed the limit."""
 
 MESSAGES_IN_A_ROW: Final = 32
 """How many queued messages a receiver may take before it yields to other asyncio tasks."""
+
+AT_ONCE_BYTES: Final = 32 * KIB
+"""A smaller message that arrives alone is handled in the transport's callback, if its handler is idle."""
 
 COPIED_BYTES: Final = 32 * KIB
 """The size below which a message's pieces are joined into one write, because each write can wake the peer."""
@@ -27,13 +33,14 @@ PROBE_S: Final = 1.0
 The frame tells the peer that this end is alive, and the write fails if the peer is dead.
 """
 
+M = TypeVar("M")
 Payload = bytes | bytearray
 
 
-class StreamEnd(asyncio.BufferedProtocol):
+class StreamEnd(asyncio.BufferedProtocol, Generic[M]):
     """The base class for the client and server sides of a message stream over its own TCP connection.
 
-    It is the connection's asyncio protocol.
+    It is the connection's asyncio protocol, and receives messages of type `M`.
     """
 
     def __init__(self) -> None:
@@ -46,7 +53,15 @@ class StreamEnd(asyncio.BufferedProtocol):
         self._taken_in_a_row = 0
         self._inbox_closed = False
         self._error: RpcError | None = None
+        self._is_open = False
+        """Whether the peer's first frame has arrived."""
         self._arrival: asyncio.Future[None] | None = None
+        self._handler: Handler[M] | None = None
+        """The handler of `receive_each`, while that waits for a message."""
+        self._rest: Awaitable[None] | None = None
+        """The work that the handler has left to the receiving task."""
+        self._handler_error: Exception | None = None
+        """What the handler has raised in the transport's callback, until `receive_each` raises it."""
         self._room: asyncio.Future[None] | None = None
         self._is_full = False
         self._probing: asyncio.TimerHandle | None = None
@@ -67,11 +82,14 @@ class StreamEnd(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         self.received_bytes += nbytes
         try:
-            for frame in self._frames.take(nbytes):
-                if frame.kind is Kind.PROBE:
+            frames = self._frames.take(nbytes)
+            for kind, payload in frames:
+                if kind is Kind.MESSAGE and self._is_open:
+                    self._deliver(payload, is_lone=len(frames) == 1)
+                elif kind is Kind.PROBE:
                     self._probed()
                 else:
-                    self._take(frame)
+                    self._take(kind, payload)
         except FrameError as error:
             self._lose(str(error))
 
@@ -82,8 +100,12 @@ class StreamEnd(asyncio.BufferedProtocol):
         self._lose(str(exc) if exc is not None else "connection closed")
 
     @abstractmethod
-    def _take(self, frame: Frame) -> None:
-        """Handle a frame from the peer. Raises FrameError if that kind of frame is not allowed now."""
+    def _take(self, kind: Kind, payload: Payload) -> None:
+        """Handle the peer's first frame or a control frame. Raises FrameError if it is not allowed now."""
+
+    @abstractmethod
+    def _parse(self, payload: Payload) -> M:
+        """Raises RpcError."""
 
     def _probed(self) -> None:
         """Handle a keepalive frame from a peer that is alive but has paused reading.
@@ -110,8 +132,11 @@ class StreamEnd(asyncio.BufferedProtocol):
     def _lose(self, reason: str) -> None:
         """End the stream because its connection is closed or unusable."""
 
-    def _deliver(self, message: Payload) -> None:
+    def _deliver(self, message: Payload, *, is_lone: bool) -> None:
         if self._inbox_closed:
+            return
+        # Several messages, or a large one, are worth a switch of tasks, which lets other work go first.
+        if is_lone and len(message) < AT_ONCE_BYTES and self._pass_on(message):
             return
         self._inbox.append(message)
         self._inbox_bytes += len(message) + MESSAGE_BYTES
@@ -120,6 +145,42 @@ class StreamEnd(asyncio.BufferedProtocol):
             self._probing = asyncio.get_running_loop().call_later(PROBE_S, self._probe)
         _wake(self._arrival)
 
+    def _pass_on(self, message: Payload) -> bool:
+        """Call the handler of `receive_each` if it is waiting for a message, and return whether it was."""
+        handler, arrival = self._handler, self._arrival
+        if handler is None or arrival is None or arrival.done():
+            return False
+        try:
+            self._rest = handler(self._parse(message))
+        except Exception as error:
+            self._handler_error = error
+        if self._rest is not None or self._handler_error is not None:
+            _wake(arrival)
+        return True
+
+    async def receive_each(self, handle: Handler[M]) -> None:
+        """See `seams.receiving`."""
+        try:
+            while self._handler_error is None:
+                if not (self._inbox or self._inbox_closed):
+                    self._handler = handle
+                    await self._wait_for_arrival()
+                    self._handler = None
+                elif (message := await self.receive()) is None:
+                    return
+                else:
+                    self._rest = handle(message)
+                    del message  # The next one may be long in coming.
+                if self._rest is not None:
+                    await self._rest
+                    self._rest = None
+            error, self._handler_error = self._handler_error, None
+            raise error
+        finally:
+            if asyncio.iscoroutine(self._rest):  # It has not begun if this task was cancelled first.
+                self._rest.close()
+            self._handler = self._rest = None
+
     def _close_inbox(self, error: RpcError | None) -> None:
         """Stop accepting incoming messages. Those already queued can still be received."""
         self._inbox_closed = True
@@ -127,7 +188,7 @@ class StreamEnd(asyncio.BufferedProtocol):
         _wake(self._arrival)
         _wake(self._room)
 
-    async def _next(self) -> Payload | None:
+    async def receive(self) -> M | None:
         """Return the next message. Once the stream has ended, always return None or raise its error."""
         self._taken_in_a_row += 1
         if self._taken_in_a_row > MESSAGES_IN_A_ROW:
@@ -138,14 +199,17 @@ class StreamEnd(asyncio.BufferedProtocol):
                 raise RpcError(self._error.status, self._error.detail)
             if self._inbox_closed:
                 return None
-            self._taken_in_a_row = 0
-            self._arrival = asyncio.get_running_loop().create_future()
-            await self._arrival
+            await self._wait_for_arrival()
         message = self._inbox.popleft()
         self._inbox_bytes -= len(message) + MESSAGE_BYTES
         if self._probing is not None and self._inbox_bytes < WINDOW_BYTES:
             self._resume_reading()
-        return message
+        return self._parse(message)
+
+    def _wait_for_arrival(self) -> asyncio.Future[None]:
+        self._taken_in_a_row = 0
+        self._arrival = asyncio.get_running_loop().create_future()
+        return self._arrival
 
     def _resume_reading(self) -> None:
         if self._probing is not None and self._transport is not None:
@@ -172,11 +236,11 @@ class StreamEnd(asyncio.BufferedProtocol):
         self._is_full = False
         _wake(self._room)
 
-    def _write(self, kind: Kind, *pieces: bytes) -> None:
-        """Write to the connection, unless it is closed."""
+    def _write(self, kind: Kind, pieces: Pieces = ()) -> None:
+        """Write a frame, unless the connection is closed. Raises RpcError if it is too large."""
+        size = checked_size(pieces)
         if self._transport is None or self._transport.is_closing():
             return
-        size = sum(map(len, pieces))
         small = [HEADER.pack(size, kind)]
         if size < COPIED_BYTES:
             self._transport.write(b"".join((*small, *pieces)))

@@ -16,6 +16,7 @@ from streamkeep_common.image import BrokerImage, PartitionImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.methods import REPLICATE
 from streamkeep_common.seams import ClientStream, Listener
+from streamkeep_common.server.echoes import Echoes
 from streamkeep_proto.v1.broker_pb2 import Closing
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
 from streamkeep_proto.v1.metadata_pb2 import BrokerRecord
@@ -104,7 +105,7 @@ class Pushing:
             observer=self.counts,
         )
         hashes = ReplicaHashesService(partitions=cast(Partitions, self.hosted), logs=self.logs)
-        services = [replication_service(replicate=self.service, hashes=hashes)]
+        services = [replication_service(replicate=self.service, hashes=hashes, echoes=Echoes())]
         self.listener = await self.machine.spawn(self.machine.network.serve(ADDRESS, services))
         for number in range(partitions):
             log = create(self.logs, number, **settings)

@@ -214,17 +214,18 @@ async def test_a_stream_whose_batches_queue_is_not_read_until_its_window_has_roo
     stream._window.unanswered = MIN_WINDOW + 2
 
     def answer(after_s: float) -> None:
-        stream.answer(produce.PendingResult(stream, PartitionBatch(), 1, clock.now_s - after_s))
+        request = produce.ArrivedRequest(ProduceRequest(), clock.now_s - after_s)
+        stream.answer(produce.PendingResult(stream, request, PartitionBatch(), 0))
         stream._take_answers()
 
-    assert await stream._may_read()
+    assert stream._take(ProduceRequest()) is None
     answer(2 * MAX_DELAY_S)
-    reading = asyncio.ensure_future(stream._may_read())
+    reading = asyncio.ensure_future(stream._take(ProduceRequest()))
     for _ in range(5):
         await asyncio.sleep(0)
     assert service.is_delaying and not reading.done()
     answer(0.0)
-    assert await reading
+    await reading
     assert not service.is_delaying
 
 
@@ -246,10 +247,10 @@ async def test_small_compressed_batches_do_not_wait_behind_those_that_take_long(
 
     quick, slow = stream(0.0), stream(1.0)
     for _ in range(produce.QUICK_APPENDS):
-        await quick._append_all(request)
-    waiting = asyncio.ensure_future(slow._append_all(request))
+        await quick._take(request)
+    waiting = asyncio.ensure_future(slow._take(request))
     await asyncio.sleep(0)
     assert not waiting.done()
-    await quick._append_all(request)
+    await quick._take(request)
     awake.set()
     await waiting
