@@ -1,7 +1,7 @@
 """The background work of the active coordinator.
 
-It fences unresponsive brokers, sets sick ones aside, elects partition leaders, and adds replicas to internal
-topics.
+It fences unresponsive brokers, sets sick ones aside, replaces lost ones, elects partition leaders, and adds
+replicas to internal topics.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
+from streamkeep_coordinator.lost_brokers import LostBrokers, Replacing
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.internal_topics import add_replicas, crowding_a_rack, lacking_replicas
 from streamkeep_coordinator.metadata.placement.plans import repair_racks
@@ -97,6 +98,7 @@ class ActiveTasks:
         times: SessionTimes,
         *,
         balance_s: float,
+        replacing: Replacing | None = None,
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.echoes = Echoes()
@@ -107,11 +109,15 @@ class ActiveTasks:
         self._clock = clock
         self._times = times
         self._balance_s = balance_s
+        self._replacing = replacing
+        self._lost_brokers: LostBrokers | None = None
         self._on_failure = on_failure
         self._session_manager: SessionManager | None = None
         self._elections: AutomaticElections | None = None
         self._internal_topics: InternalTopicUpkeep | None = None
-        self._ended: list[SessionManager | AutomaticElections | InternalTopicUpkeep | Rounds] = []
+        self._ended: list[
+            SessionManager | AutomaticElections | InternalTopicUpkeep | Rounds | LostBrokers
+        ] = []
 
     @property
     def open_sessions(self) -> int:
@@ -145,7 +151,9 @@ class ActiveTasks:
     @property
     def doubts(self) -> Sequence[Doubt]:
         """The trouble for which no broker is set aside, if this coordinator is the active one."""
-        return () if self._rounds is None else self._rounds.doubts
+        if self._rounds is None or self._lost_brokers is None:
+            return ()
+        return [*self._rounds.doubts, *self._lost_brokers.doubts]
 
     def judge_afresh(self) -> None:
         """Forget the evidence against all brokers, and their relapses."""
@@ -190,6 +198,10 @@ class ActiveTasks:
             resign=self._resign,
             on_failure=self._on_failure,
         )
+        self._lost_brokers = LostBrokers(
+            self._controller, self._clock, self._replacing, on_failure=self._on_failure
+        )
+        self._lost_brokers.start()
         self._rounds.start()
         self._session_manager.start()
         self._elections.start()
@@ -202,13 +214,22 @@ class ActiveTasks:
             and self._elections is not None
             and self._internal_topics is not None
             and self._rounds is not None
+            and self._lost_brokers is not None
         ):
             self._session_manager.end(error)
             self._elections.end()
             self._internal_topics.end()
             self._rounds.end()
-            self._ended = [self._session_manager, self._elections, self._internal_topics, self._rounds]
+            self._lost_brokers.end()
+            self._ended = [
+                self._session_manager,
+                self._elections,
+                self._internal_topics,
+                self._rounds,
+                self._lost_brokers,
+            ]
             self._session_manager = self._elections = self._internal_topics = self._rounds = None
+            self._lost_brokers = None
 
     async def close(self) -> None:
         """Stop the tasks and wait for them to finish. Called at shutdown."""

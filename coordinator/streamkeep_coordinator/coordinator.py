@@ -20,6 +20,7 @@ from streamkeep_common.settings import COORDINATOR_SETTINGS, CoordinatorSettings
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.images import Images
+from streamkeep_coordinator.lost_brokers import Replacing
 from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metrics import CoordinatorMetrics
 from streamkeep_coordinator.quorum.local import LocalCoordinator
@@ -248,12 +249,17 @@ class Coordinator:
             grace_s=self._settings.session_grace_ms / 1000,
             reopen_s=self._settings.session_reopen_ms / 1000,
         )
+        after_s, rate_bytes = (
+            self._settings.replace_broker_after_ms / 1000,
+            self._settings.replace_broker_rate_bytes,
+        )
         return ActiveTasks(
             controller,
             quorum.driver,
             self._running_clock,
             times,
             balance_s=self._settings.leader_balance_ms / 1000,
+            replacing=Replacing(after_s, rate_bytes, self._network) if after_s else None,
             on_failure=self._on_failure,
         )
 

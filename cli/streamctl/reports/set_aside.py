@@ -55,22 +55,26 @@ async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -
 
     if described.feature_level < SET_ASIDE_FEATURE_LEVEL or described.stale:
         return []
-    if described.set_aside_disabled:
-        text = "links and disks are not checked; `streamctl cluster set-aside on` resumes that"
-        return [Notice("link", "all", text)]
+    off = Notice(
+        "link", "all", "links and disks are not checked; `streamctl cluster set-aside on` resumes that"
+    )
     try:
-        return list(of_doubts(await cluster.admin.list_doubts()))
+        doubts = await cluster.admin.list_doubts()
     except StreamkeepError as error:
         text = f"could not check the links and disks: {error.message or error}"
         return [Notice("link", "all", text)]
+    if described.set_aside_disabled:
+        return [off, *(each for each in of_doubts(doubts) if each.kind == "broker")]
+    return list(of_doubts(doubts))
 
 
 def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:
     """Yield notices, because a slow disk or a closed port may be deliberate, and partitions show any harm."""
-    from streamkeep_proto.v1.vitals_pb2 import DOUBTFUL_DISK
+    from streamkeep_proto.v1.vitals_pb2 import ABSENT_BROKER, DOUBTFUL_DISK
 
+    kinds = {DOUBTFUL_DISK: "disk", ABSENT_BROKER: "broker"}
     for each in doubts:
-        yield Notice("disk" if each.kind == DOUBTFUL_DISK else "link", id_list(each.broker_ids), each.text)
+        yield Notice(kinds.get(each.kind, "link"), id_list(each.broker_ids), each.text)
 
 
 class StandIns:

@@ -1263,7 +1263,8 @@ class ClusterAdmin:
         return await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
 
     async def list_doubts(self) -> list[Doubt]:
-        """Return the broken links, slow disks and closed record ports for which no broker is set aside.
+        """Return the broken links, slow disks and closed record ports for which no broker is set aside, and
+        what happens to the replicas of brokers that stay down.
 
         Only the active coordinator knows them, so this fails while it cannot be reached.
         """

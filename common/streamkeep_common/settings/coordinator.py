@@ -19,7 +19,7 @@ from streamkeep_common.settings.listeners import (
 )
 from streamkeep_common.settings.security import SERVER_SECURITY
 from streamkeep_common.settings.table import SettingsTable
-from streamkeep_common.settings.types import Address, Choice, Directory, Integer, MemberList, duration
+from streamkeep_common.settings.types import Address, Choice, Directory, Integer, MemberList, duration, size
 
 _MINUTE_MS = 60_000
 
@@ -122,6 +122,20 @@ COORDINATOR_SETTINGS = SettingsTable(
             "How often leadership is moved back to preferred replicas that are in sync again.",
         ),
         (
+            "replace_broker_after_ms",
+            duration(5_000, 30 * 24 * 60 * _MINUTE_MS, special=((0, "never"),)),
+            "0",
+            "A broker that has been fenced for this long counts as lost, and its replicas are rebuilt on "
+            "other brokers, as far as racks and free space allow. Choose a time that no restart takes, such "
+            "as 30m.",
+        ),
+        (
+            "replace_broker_rate_bytes",
+            size(1 << 10, 1 << 40),
+            "64MiB",
+            "The bytes per second at which a lost broker's replicas are rebuilt, all together.",
+        ),
+        (
             "snapshot_entries",
             Integer(10, 10_000_000),
             "10000",
@@ -164,6 +178,8 @@ class CoordinatorSettings(AuthorizationSettings):
     default_min_insync_replicas: int
     default_tier: Literal["off", "on"]
     leader_balance_ms: int
+    replace_broker_after_ms: int
+    replace_broker_rate_bytes: int
     snapshot_entries: int
     stop_timeout_ms: int
 

@@ -64,6 +64,8 @@ class _DoubtKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DoubtKind.V
     """A disk is slow, but so are the others, or it never was fast."""
     CLOSED_RECORD_PORT: _DoubtKind.ValueType  # 3
     """Replication avoids a broker's record port. That costs only CPU time."""
+    ABSENT_BROKER: _DoubtKind.ValueType  # 4
+    """A broker that has replicas has been fenced for some time. The text says whether they are rebuilt elsewhere."""
 
 class DoubtKind(_DoubtKind, metaclass=_DoubtKindEnumTypeWrapper):
     """The kinds of Doubt."""
@@ -76,6 +78,8 @@ DOUBTFUL_DISK: DoubtKind.ValueType  # 2
 """A disk is slow, but so are the others, or it never was fast."""
 CLOSED_RECORD_PORT: DoubtKind.ValueType  # 3
 """Replication avoids a broker's record port. That costs only CPU time."""
+ABSENT_BROKER: DoubtKind.ValueType  # 4
+"""A broker that has replicas has been fenced for some time. The text says whether they are rebuilt elsewhere."""
 Global___DoubtKind: _TypeAlias = DoubtKind  # noqa: Y015
 
 @_typing.final
@@ -228,7 +232,7 @@ Global___DiskVitals: _TypeAlias = DiskVitals  # noqa: Y015
 
 @_typing.final
 class Doubt(_message.Message):
-    """Trouble that brokers report, but for which no broker is set aside."""
+    """Trouble for which no broker is set aside."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -165,3 +165,14 @@ async def test_a_member_that_loses_a_topic_of_its_pattern_before_it_commits_goes
     assert (await reading).topic == "orders"
     await member.commit()
     assert list((await world.admin.list_group_offsets(["g"]))["g"]) == [("orders", 0)]
+
+
+@simulated()
+async def test_a_coordinator_sees_the_sizes_and_the_space_that_are_hidden_from_others(world):
+    async def seen_by(user):
+        (log_dir,) = (await world.call(user, methods.DESCRIBE_LOG_DIRS)).dirs
+        return {each.topic for each in log_dir.replicas}, log_dir.total_bytes > 0
+
+    await world.fill("secret")
+    assert await seen_by("coordinator") == ({"orders", "secret"}, True)
+    assert await seen_by("ann") == (set(), False)

@@ -20,9 +20,9 @@ from zlib import crc32
 
 from streamctl.commands.rebalance.layout import Edit, Layout, Partition
 from streamctl.commands.rebalance.levelling import level
-from streamctl.commands.rebalance.room import Room
 from streamkeep_common.balance import Broker, Racks, Replicas
 from streamkeep_common.limits import MIB
+from streamkeep_common.room import Room
 
 Cost = Callable[[int], tuple[bool, ...]]
 """Returns what speaks against giving a broker a replica, most important first."""

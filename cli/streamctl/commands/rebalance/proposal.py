@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from streamctl.commands.partition.planned import PlannedMove, check_plan
 from streamctl.commands.rebalance.layout import Partition
 from streamctl.commands.rebalance.planner import Move, plan, plan_drain
-from streamctl.commands.rebalance.room import Key, Room
+from streamctl.commands.rebalance.room import shortages
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.balance import target_replicas
 from streamctl.reports.set_aside import set_aside_ids
@@ -23,6 +23,7 @@ from streamkeep.admin.placement import reassignments_of
 from streamkeep_common.balance import Racks, Replicas, internal_replicas
 from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
 from streamkeep_common.progress import ProgressDeadline
+from streamkeep_common.room import Key, Room
 from streamkeep_proto.v1.broker_pb2 import LogDir
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, ReassignmentOutcome, TopicInfo
 
@@ -121,7 +122,7 @@ class Proposal:
         for number in sorted({each for move in self.moves for each in move.copies}):
             if not self.room.is_writable(number):
                 raise CommandError(f"broker {number} has no writable log directory; make room, or drain it")
-        for shortage in self.room.shortages(at_once) if self.moves else ():
+        for shortage in shortages(self.room, at_once) if self.moves else ():
             raise CommandError(shortage)
 
 

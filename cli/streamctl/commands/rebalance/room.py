@@ -1,125 +1,20 @@
-"""Accounts for the space that moves take on each file system, which several brokers may share."""
+"""Words the lack of room for a plan's moves."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from heapq import nlargest
+from collections.abc import Iterator
 
 from streamctl.text import brokers_text, size_text
-from streamkeep_common.balance import Broker, siblings
-from streamkeep_common.limits import default_min_free_bytes
-from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
-
-USABLE_SHARE = 0.9
-"""The share of the free space above `min_free_bytes` that moves may use."""
-
-Key = tuple[str, int]
+from streamkeep_common.room import Room
 
 
-@dataclass(slots=True)
-class _FileSystem:
-    path: str
-    usable_bytes: int
-    brokers: dict[int, None] = field(default_factory=dict)
-    arriving: list[int] = field(default_factory=list)
-    growth_bytes: int = 0
-
-    def peak_bytes(self, at_once: int) -> int:
-        """Return the most space that the moves take. A replica leaves only after its copy is complete."""
-        return min(sum(self.arriving), max(self.growth_bytes, 0) + sum(nlargest(at_once, self.arriving)))
-
-
-class Room:
-    """The space that is left as moves are added. A broker missing from `dirs` is assumed to have room.
-
-    `topic_minimums` are the topics' own values of `min_free_bytes`.
-    """
-
-    def __init__(
-        self,
-        brokers: Sequence[Broker],
-        dirs: Mapping[int, Sequence[LogDir]],
-        topic_minimums: Collection[int] = (),
-    ) -> None:
-        self._systems: dict[object, _FileSystem] = {}
-        self._online: dict[int, dict[bytes, _FileSystem]] = {each: {} for each in dirs}
-        self._counts: Counter[bytes] = Counter()
-        self._held: dict[tuple[int, Key], tuple[_FileSystem, int]] = {}
-        shards = siblings(brokers)
-        for number, log_dir in ((broker, each) for broker, listed in dirs.items() for each in listed):
-            # An older broker names no file system, so those of one size on one machine count as one.
-            name = log_dir.file_system or (min({number, *shards.get(number, ())}), log_dir.total_bytes)
-            found = _FileSystem(log_dir.path, _usable_bytes(log_dir, topic_minimums))
-            system = self._systems.setdefault(name, found)
-            system.usable_bytes = min(system.usable_bytes, found.usable_bytes)
-            system.brokers[number] = None
-            if log_dir.state == LogDirState.ONLINE:
-                self._online[number][log_dir.directory_id] = system
-            self._counts[log_dir.directory_id] = len(log_dir.replicas)
-            for each in log_dir.replicas:
-                self._held[number, (each.topic, each.partition)] = system, each.size_bytes
-
-    def knows(self, broker_id: int) -> bool:
-        return broker_id in self._online
-
-    def is_writable(self, broker_id: int) -> bool:
-        return broker_id not in self._online or bool(self._online[broker_id])
-
-    def fits(self, broker_id: int, size_bytes: int) -> bool:
-        systems = self._online.get(broker_id)
-        return systems is None or any(_left_bytes(each) >= size_bytes for each in systems.values())
-
-    def move(
-        self, key: Key, size_bytes: int, adding: Iterable[int], removing: Iterable[int]
-    ) -> dict[int, bytes]:
-        """Count a move, and return the log directory for each new replica whose broker has several disks."""
-        for system, held_bytes in (self._held[each, key] for each in removing if (each, key) in self._held):
-            system.growth_bytes -= held_bytes
-        directories = {}
-        for broker_id in adding:
-            if (broker_id, key) in self._held:  # The copy has begun.
-                system, held_bytes = self._held[broker_id, key]
-            elif systems := self._online.get(broker_id):
-                directory_id = self._directory(systems, size_bytes)
-                system, held_bytes = systems[directory_id], 0
-                if any(each is not system for each in systems.values()):
-                    directories[broker_id] = directory_id
-            else:
-                continue
-            system.arriving.append(max(size_bytes - held_bytes, 0))
-            system.growth_bytes += system.arriving[-1]
-        return directories
-
-    def _directory(self, systems: Mapping[bytes, _FileSystem], size_bytes: int) -> bytes:
-        """Choose the directory with the fewest replicas among those with room, or else the roomiest."""
-        chosen = min(
-            systems, key=lambda it: (max(size_bytes - _left_bytes(systems[it]), 0), self._counts[it])
-        )
-        self._counts[chosen] += 1
-        return chosen
-
-    def shortages(self, at_once: int) -> Iterator[str]:
-        """Describe each file system that is too small for the moves, if `at_once` of them run at a time."""
-        for each in self._systems.values():
-            if (peak_bytes := each.peak_bytes(at_once)) > each.usable_bytes:
-                fewer = (
-                    ", or move fewer partitions at once" if each.peak_bytes(1) <= each.usable_bytes else ""
-                )
-                yield (
-                    f"the file system of {each.path} ({brokers_text(list(each.brokers))}) has no room: it "
-                    f"would grow by {size_text(peak_bytes)}, but only {size_text(each.usable_bytes)} of its "
-                    f"free space can be used; free some space, or add a broker{fewer}"
-                )
-
-
-def _left_bytes(system: _FileSystem) -> int:
-    return system.usable_bytes - system.growth_bytes
-
-
-def _usable_bytes(log_dir: LogDir, topic_minimums: Collection[int]) -> int:
-    """Return the space that can be used before a topic that takes writes now would refuse them."""
-    own_bytes = log_dir.min_free_bytes if log_dir.file_system else default_min_free_bytes(log_dir.total_bytes)
-    reserve_bytes = max([own_bytes, *(each for each in topic_minimums if each <= log_dir.free_bytes)])
-    return max(int(USABLE_SHARE * (log_dir.free_bytes - reserve_bytes)), 0)
+def shortages(room: Room, at_once: int) -> Iterator[str]:
+    """Describe each file system that is too small for the moves, if `at_once` of them run at a time."""
+    for each in room.file_systems:
+        if (peak_bytes := each.peak_bytes(at_once)) > each.usable_bytes:
+            fewer = ", or move fewer partitions at once" if each.peak_bytes(1) <= each.usable_bytes else ""
+            yield (
+                f"the file system of {each.path} ({brokers_text(list(each.brokers))}) has no room: it "
+                f"would grow by {size_text(peak_bytes)}, but only {size_text(each.usable_bytes)} of its "
+                f"free space can be used; free some space, or add a broker{fewer}"
+            )

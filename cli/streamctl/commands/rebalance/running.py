@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from streamctl.commands.partition.pace import Pace
     from streamctl.commands.rebalance.planner import Move
     from streamctl.commands.rebalance.proposal import Proposal
-    from streamctl.commands.rebalance.room import Key
+    from streamkeep_common.room import Key
     from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, ReassignmentOutcome
 
 POLL_S = 0.1

@@ -10,12 +10,12 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
 
 from streamctl.commands.rebalance.planner import Move
-from streamctl.commands.rebalance.room import Key
 from streamctl.errors import CommandError
 from streamctl.reports.balance import target_replicas
 from streamctl.reports.catch_up import Awaited
 from streamctl.text import brokers_text
 from streamkeep_common.balance import Replicas
+from streamkeep_common.room import Key
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 
 LOOK_AHEAD = 100
