@@ -32,6 +32,8 @@ from tests.support.kafka.group_member import commit
 from tests.support.kafka.simulated import LISTENER, SimulatedClient
 
 TOPIC, PARTITIONS = "t", 3
+VALUE_BYTES = 2_000
+"""More than a packet holds."""
 PACE_S = 0.4
 PAUSE_S = 3.0
 """A longer time between two successes is a pause."""
@@ -160,17 +162,20 @@ class Ward(WholeCluster):
         return await self._name(prefix, topics.OFFSETS_TOPIC, topics.partition_of_group, leader)
 
     async def _writes(self, _host):
+        async def write_all():
+            async with Producer(self.client(), delivery_timeout_ms=600_000) as producer:
+                await asyncio.gather(*(write(producer, each) for each in range(PARTITIONS)))
+
         async def write(producer, partition):
             while True:
                 began = self.now()
-                await producer.send_and_wait(TOPIC, b"x", partition=partition)
+                await producer.send_and_wait(TOPIC, self.rng.randbytes(VALUE_BYTES), partition=partition)
                 self._worked("writes", partition)
                 self.write_times.append((self.now(), self.now() - began))
                 await asyncio.sleep(PACE_S)
 
-        producer = await Producer(self.client(), delivery_timeout_ms=600_000).__aenter__()
         self._expect("writes")
-        return [write(producer, each) for each in range(PARTITIONS)]
+        return [write_all()]
 
     async def _group(self, host):
         async def read(group):

@@ -207,6 +207,7 @@ class _LeaderLog:
             raise NotLeaderError(
                 f"this broker does not lead {self.partition.name} in leader epoch {self.leader_epoch}"
             )
+        self._leadership_check.check_not_replaced(self.partition)
 
     # --- Reader ---
 

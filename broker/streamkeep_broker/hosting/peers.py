@@ -22,6 +22,8 @@ from streamkeep_common.seams.network import (
 )
 
 CALL_TIMEOUT_S = 4.0
+CALL_LANE = -1
+"""Calls have their own connection, so that replacing it ends no stream."""
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -72,7 +74,7 @@ class Peers:
                 self._waiting[timeout] = broker_id
                 if broker_id == self._broker_id:
                     return cast("R", await self._local_handler(method)(request, CallInfo(peer="")))
-                channel = await self._channel(broker_id)
+                channel = await self._channel(broker_id, CALL_LANE)
                 return await channel.call(method, request, timeout_s=CALL_TIMEOUT_S)
         except TimeoutError:
             self._unreached.add(broker_id)
@@ -82,6 +84,16 @@ class Peers:
             raise from_rpc(error) from None
         finally:
             self._waiting.pop(timeout, None)
+
+    async def reconnect(self, broker_id: int) -> None:
+        """Time out the pending calls to a broker, and use a new connection for the next ones."""
+        for timeout, called_id in self._waiting.items():
+            if called_id == broker_id and not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+        _, channel = self._channels.pop((broker_id, CALL_LANE), ("", None))
+        if channel is not None:
+            await asyncio.sleep(0)  # so that the calls end by their timeouts
+            await channel.close()
 
     def take_unreached(self) -> set[int]:
         """Return the brokers to which a call has failed since this was last called."""
@@ -101,7 +113,7 @@ class Peers:
         for _, channel in channels.values():
             await channel.close()
 
-    async def _channel(self, broker_id: int, lane: int = 0) -> Channel:
+    async def _channel(self, broker_id: int, lane: int) -> Channel:
         if self.is_closed:
             raise ShuttingDownError("this broker is stopping")
         broker = self.image.brokers.get(broker_id)

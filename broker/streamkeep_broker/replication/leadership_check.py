@@ -40,18 +40,29 @@ _logger = logging.getLogger(__name__)
 class LeadershipCheck:
     """Confirms with followers or coordinators that this broker still leads its partitions.
 
-    `image` returns the broker's latest cluster metadata.
+    `image` returns the broker's latest cluster metadata, and `is_adrift` whether the broker is cut off.
     """
 
     def __init__(
-        self, coordinator: ActiveCoordinator, image: Callable[[], ClusterImage], clock: Clock
+        self,
+        coordinator: ActiveCoordinator,
+        image: Callable[[], ClusterImage],
+        clock: Clock,
+        *,
+        is_adrift: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_adrift = is_adrift
         self._coordinator = coordinator
         self._image = image
         self._clock = clock
         self._asking = asyncio.Lock()
         self._rounds_begun = 0
         self._last_successful_round = 0
+
+    def check_not_replaced(self, partition: Partition) -> None:
+        """Raise NotLeaderError if this broker is cut off, and another replica may lead the partition."""
+        if self._is_adrift() and (partition.leadership is None or partition.leadership.may_be_replaced):
+            raise NotLeaderError(f"this broker is cut off, and {partition.name} may have another leader")
 
     async def confirm(self, partition: Partition, leader_epoch: int) -> None:
         """Confirm that this broker still led the partition in `leader_epoch` when this call began.

@@ -61,6 +61,8 @@ class Probe:
         self._open_s = OPEN_S
         self._renewal = AutoResetEvent()
         self._is_renewing = False
+        self.lost_connection = False
+        """Set when a connection that had worked goes silent. Others to that server have probably too."""
 
     @property
     def waiting_s(self) -> float:
@@ -68,7 +70,7 @@ class Probe:
         return 0.0 if self._asked_at is None else max(0.0, self._clock.monotonic() - self._asked_at)
 
     def renew(self) -> None:
-        """Probe now, on a new connection, unless an answer is awaited already."""
+        """Probe now, and again on a new connection, unless an answer is awaited already."""
         if self._asked_at is None:
             self._is_renewing = True
             self._renewal.set()
@@ -98,12 +100,16 @@ class Probe:
         self._open_s = OPEN_S
         for _ in range(RENEW_PROBES):
             await self._renewal.wait(self._interval_s() + min(self._lag_s, MAX_EXCUSED_S))
-            if self._is_renewing:
-                return
             began_s = self._clock.monotonic()
-            await self._exchange(stream, ANSWER_S + 3 * self._round_trip_s)
+            try:
+                await self._exchange(stream, ANSWER_S + 3 * self._round_trip_s)
+            except TimeoutError:
+                self.lost_connection = True
+                raise
             took_s = self._clock.monotonic() - began_s
             self._round_trip_s = min(took_s, self._round_trip_s + 0.1)  # one late answer proves no distance
+            if self._is_renewing:
+                return
 
     async def _exchange(
         self, stream: ClientStream[Echo, Echo], patience_s: float, *, excused_s: float = 0.0

@@ -121,6 +121,11 @@ async def _describe_cluster(
     response: DescribeClusterResponse = await proceed(request)
     if not caller.may(DESCRIBE, CLUSTER):
         _hide_load(response.brokers)
+        response.ClearField("doubts")
+        for broker in response.brokers:
+            broker.ClearField("disks")
+            if broker.HasField("set_aside"):
+                broker.set_aside.ClearField("reason")
         topics = await select(
             caller.policy.image().topics.values(), lambda topic: caller.sees_topic(topic.name)
         )

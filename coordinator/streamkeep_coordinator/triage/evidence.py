@@ -53,6 +53,10 @@ class Link(NamedTuple):
     target: int
     route: Route.ValueType
 
+    @property
+    def pair(self) -> frozenset[int]:
+        return frozenset((self.source, self.target))
+
 
 class Findings(NamedTuple):
     """The evidence at one moment."""
@@ -79,7 +83,9 @@ class Evidence:
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = max(timeout_s, LEAST_TIMEOUT_S)
-        self._late_s: dict[Link, float] = {}
+        self._late_s: dict[frozenset[int], float] = {}
+        """The score of each pair of servers. Their links share it, because loss hits them in turn."""
+        self._lately: list[Link] = []
         self._slow_s: dict[int, float] = {}
         self._degraded_s: dict[int, float] = {}
         self._now: float | None = None
@@ -99,7 +105,7 @@ class Evidence:
             broken=broken,
             slow={key: disk for key, disk in slow.items() if self._slow_s[key] >= SLOW_DISK_S},
             degraded={key: disk for key, disk in degraded.items() if self._degraded_s[key] >= SLOW_DISK_S},
-            ailing=set(_degraded_disks(heard, margin=2, is_one_enough=True)),
+            ailing=set(_degraded_disks(heard, margin=2, is_aside=True)),
         )
 
     def _weigh_links(
@@ -116,11 +122,12 @@ class Evidence:
             and each.waiting_ms / 1000
             >= grace_s + lags_s[link.source] + lags_s[link.target] + NEW_LINK_S * each.is_new
         ]
-        scores = {link: late_s - FORGIVING * elapsed_s for link, late_s in self._late_s.items()}
-        scores |= {link: min(self._late_s.get(link, 0.0) + elapsed_s, limit_s) for link in late}
-        self._late_s = {link: late_s for link, late_s in scores.items() if late_s > 0}
-        doubtful = [link for link in {**waiting, **self._late_s} if _joins(patients, link)]
-        return doubtful, [link for link in late if scores[link] >= limit_s]
+        scores = {pair: late_s - FORGIVING * elapsed_s for pair, late_s in self._late_s.items()}
+        scores |= {link.pair: min(self._late_s.get(link.pair, 0.0) + elapsed_s, limit_s) for link in late}
+        self._late_s = {pair: late_s for pair, late_s in scores.items() if late_s > 0}
+        self._lately = [link for link in dict.fromkeys(self._lately + late) if link.pair in self._late_s]
+        doubtful = [link for link in dict.fromkeys([*waiting, *self._lately]) if _joins(patients, link)]
+        return doubtful, [link for link in late if scores[link.pair] >= limit_s]
 
 
 def _links(patients: Patients) -> Iterator[tuple[Link, LinkVitals]]:
@@ -157,18 +164,21 @@ def _slow_disks(patients: Patients, *, margin: int, factor: int = 0) -> dict[int
     return found
 
 
-def _degraded_disks(patients: Patients, *, margin: int, is_one_enough: bool = False) -> dict[int, DiskVitals]:
-    """Return the disks that are slow, and far slower than their own past and than most machines' disks."""
-    slow = _slow_disks(patients, margin=margin, factor=SLOW_FACTOR)
+def _degraded_disks(patients: Patients, *, margin: int, is_aside: bool = False) -> dict[int, DiskVitals]:
+    """Return the disks that are slow, and far slower than their own past and than most machines' disks.
+
+    To keep a machine that `is_aside` from returning, being far slower than one other machine is enough.
+    """
+    slow = _slow_disks(patients, margin=margin, factor=0 if is_aside else SLOW_FACTOR)
     slowest_us: dict[Machine, int] = {}
     for patient in patients.values() if slow else ():
         for each in patient.vitals.disks:
             # The latest flush counts, because a median is the later to show shared trouble the idler it is.
-            took_us = each.flush_us if is_one_enough else max(each.flush_us, each.latest_flush_us)
+            took_us = each.flush_us if is_aside else max(each.flush_us, each.latest_flush_us)
             slowest_us[patient.machine] = max(slowest_us.get(patient.machine, 0), took_us)
 
     def stands_out(disk: DiskVitals) -> bool:
         faster = sum(SLOW_FACTOR * each <= margin * disk.flush_us for each in slowest_us.values())
-        return faster > 0 if is_one_enough else 2 * faster > len(slowest_us)
+        return faster > 0 if is_aside else 2 * faster > len(slowest_us)
 
     return {key: disk for key, disk in slow.items() if stands_out(disk)}

@@ -16,6 +16,7 @@ from tests.simulator.groups.idle import TRUSTED_AFTER_S
 from tests.simulator.groups.world import GroupsWorld
 from tests.simulator.replication import story as replication
 from tests.simulator.replication.counting import counting
+from tests.simulator.replication.lasting import VERDICTS, outlast_a_sickness
 from tests.simulator.replication.recovery import recover
 from tests.simulator.replication.watching import Watch
 from tests.simulator.seed_run import Result, run_story, trouble, until
@@ -34,7 +35,8 @@ async def story(simulation: Simulation, watch: Watch) -> Result:
     world = GroupsWorld(simulation, watch)
     with counting(world):
         await world.begin()
-        await trouble(world, FAULTS, simulation.rng("faults"))
+        await outlast_a_sickness(world)
+        await trouble(world, FAULTS | VERDICTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
         await recover(world)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from dataclasses import replace
 
 from streamkeep import Admin, TopicPartition
@@ -58,6 +59,24 @@ class GroupsWorld(ReplicationWorld):
 
     async def check_idle_state(self) -> None:
         await self._operator_machine.spawn(self.idle.check())
+
+    def ask_for_service(self) -> Callable[[], list[str]]:
+        unserved = super().ask_for_service()
+        ends = {each: self.history(each).committed_end for each in self.ledgers if each.topic == TOPIC.name}
+        asked = self._operator_machine.spawn(self.admin.list_group_offsets([GROUP]))
+        return lambda: [
+            *unserved(),
+            *(
+                f"the group has not read {each}"
+                for each, end in ends.items()
+                if self.ledger.read_to.get(each, 0) < end
+            ),
+            *(
+                []
+                if asked.done() and asked.result().values_or_raise()
+                else ["the group's host does not answer"]
+            ),
+        ]
 
     def read_checks(self) -> list[ReadCheck]:
         return [*super().read_checks(), self._check_committed]

@@ -46,6 +46,7 @@ class Writer:
         self._note = note
         self._guard = guard
         self._numbers = dict.fromkeys(ledgers, 0)
+        self._answered = dict.fromkeys(ledgers, 0)
         self._stopped = False
         self._outstanding: dict[TopicPartition, asyncio.Queue[tuple[Sent, Delivery]]] = {
             each: asyncio.Queue() for each in ledgers
@@ -72,6 +73,11 @@ class Writer:
                 await self._machine.clock.sleep(LONGEST_PAUSE_S / 10)
         for task in settling:
             await cancelled(task)
+
+    def watch(self, topic_partition: TopicPartition) -> Callable[[], bool]:
+        """Return a test of whether all that has been written to the partition so far is answered."""
+        written = self._numbers[topic_partition]
+        return lambda: self._answered[topic_partition] >= written
 
     def stop(self) -> None:
         self._stopped = True
@@ -110,6 +116,7 @@ class Writer:
                 self._ledgers[topic_partition].acknowledge(sent, offset)
                 self.acknowledged += 1
             self.unanswered -= 1
+            self._answered[topic_partition] += 1
 
 
 class Reader:

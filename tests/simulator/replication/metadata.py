@@ -23,6 +23,7 @@ from tests.simulator.violation import require
 VALID_SETS = "in-sync and eligible replicas are valid"
 NOT_FENCED = "nobody fenced is in sync"
 ELECTED = "only who may have all that is committed is elected"
+KEEPS_MIN_ISR = "a verdict takes no partition below its min ISR"
 EPOCHS = "epochs rise with changes"
 
 
@@ -57,6 +58,7 @@ class CommittedMetadata:
         for partition in _all_partitions(self.image):
             self._check_sets(partition)
         self._registrations(delta)
+        self._verdicts(delta)
         for partition in delta.changed_partitions:
             before = delta.before.partition(partition.topic_id, partition.partition)
             self._changed(before, partition)
@@ -115,6 +117,26 @@ class CommittedMetadata:
                 self._follower.registered(broker_id, after.registration.incarnation_id)
             elif after.fenced and not before.fenced:
                 self._note("fenced", f"broker {broker_id}")
+
+    def _verdicts(self, delta: ImageDelta) -> None:
+        for broker_id in delta.changed_brokers:
+            before, after = delta.before.brokers.get(broker_id), delta.after.brokers.get(broker_id)
+            if before is None or after is None or before.set_aside == after.set_aside:
+                continue
+            self._note(
+                "set aside" if after.set_aside else "taken back",
+                f"broker {broker_id} {after.set_aside!s:.150}",
+            )
+            for partition in delta.changed_partitions:
+                was = delta.before.partition(partition.topic_id, partition.partition)
+                is_short = len(partition.isr) < self.required_isr(partition) <= len(was.isr)
+                # The election may also be the first to act on another broker's stalled disk or shutdown.
+                is_its_doing = set(was.isr) - set(partition.isr) == {broker_id}
+                require(
+                    not (is_short and is_its_doing),
+                    KEEPS_MIN_ISR,
+                    f"{self.name_of(partition)}: {partition[2:]}",
+                )
 
     def _changed(self, before: PartitionImage | None, after: PartitionImage) -> None:
         self._note(

@@ -15,10 +15,10 @@ async def recover(world: ReplicationWorld) -> None:
     await until(lambda: not _without_leader(world, by_force=False), 20, "partitions have leaders")
     await _force_leaders(world)
     await until(
-        lambda: not _out_of_sync(world),
+        lambda: not out_of_sync(world),
         30,
         "every replica is in sync",
-        instead=lambda: _out_of_sync(world),
+        instead=lambda: out_of_sync(world),
     )
     written = [writer.acknowledged for writer in world.writers]
     await until(
@@ -60,7 +60,7 @@ def _without_leader(world: ReplicationWorld, *, by_force: bool) -> bool:
     return any(not image.leader and (by_force or not image.last_members) for image in images)
 
 
-def _out_of_sync(world: ReplicationWorld) -> list[str]:
+def out_of_sync(world: ReplicationWorld) -> list[str]:
     """Or without a leader, or being moved."""
     metadata = world.judge.metadata
     return [

@@ -1,4 +1,4 @@
-"""One seed from beginning to end: a cluster, faults for a minute, then peace, and all must come right."""
+"""One seed from beginning to end: a cluster, a lasting fault, faults for a minute, and then peace."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from unittest.mock import patch
 
 from streamkeep_broker.replication.pushing import followed, push_session
 from streamkeep_common.limits import KIB
+from streamkeep_coordinator.triage import verdicts
 from tests.simulator.replication.counting import counting
 from tests.simulator.replication.faults import FAULTS, FAULTS_WITH_COMPACTION
+from tests.simulator.replication.lasting import VERDICTS, outlast_a_sickness
 from tests.simulator.replication.recovery import recover
 from tests.simulator.replication.watching import Watch
 from tests.simulator.replication.world import Plan, ReplicationWorld
@@ -20,6 +22,8 @@ SMALLER = (
     (followed, "FAR_BEHIND_BYTES", 8 * KIB),
     (followed, "CAUGHT_UP_BYTES", 2 * KIB),
     (push_session, "CHUNK_BYTES", 4 * KIB),
+    (verdicts, "HOLD_S", 4.0),
+    (verdicts, "MAX_HOLD_S", 8.0),
 )
 
 
@@ -30,7 +34,9 @@ async def story(simulation: Simulation, watch: Watch, *, compaction: bool) -> Re
     )
     with counting(world):
         await world.begin()
-        await trouble(world, FAULTS_WITH_COMPACTION if compaction else FAULTS, simulation.rng("faults"))
+        await outlast_a_sickness(world)
+        faults = FAULTS_WITH_COMPACTION if compaction else FAULTS
+        await trouble(world, faults | VERDICTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
         await recover(world)

@@ -116,6 +116,7 @@ class ReplicationWorld:
     def __init__(self, simulation: Simulation, watch: Watch, plan: Plan | None = None) -> None:
         self.simulation = simulation
         self.fabric = simulation.fabric
+        self.fabric.has_record_ports = True
         self.plan = plan = plan or Plan.draw(simulation)
         self.rng = simulation.rng("world")
         self.busy: set[str] = set()
@@ -142,6 +143,7 @@ class ReplicationWorld:
         self.quorum = quorum
         self.judge = ReplicationJudge(simulation, list(self.brokers.values()), quorum, watch, self.ledgers)
         self._operator_machine = simulation.machine("operator")
+        self.operator_network = self._operator_machine.network
         self._client = self._make_client()
         self.admin = Admin(self._client)
         self.writers: list[Writer] = []
@@ -276,6 +278,25 @@ class ReplicationWorld:
         except StreamkeepError as error:
             self.simulation.note("operator", f"{type(error).__name__}: {error}")
             return None
+
+    def ask_for_service(self) -> Callable[[], list[str]]:
+        """Return a function that lists what has been asked for by now, is promised, and is not done."""
+        promised = [each for each in self.ledgers if len(self.partition_image(each).replicas) >= 3]
+        written = {(writer.name, each): writer.watch(each) for writer in self.writers for each in promised}
+        ends = {each: self.history(each).committed_end for each in promised}
+        return lambda: [
+            *(
+                f"{name} waits for {each}"
+                for (name, each), is_answered in written.items()
+                if not is_answered()
+            ),
+            *(
+                f"{reader} has not read {each}"
+                for each, end in ends.items()
+                for reader in ("reader-1", "reader-2")
+                if self.ledgers[each].position(reader) < end
+            ),
+        ]
 
     def read_checks(self) -> list[ReadCheck]:
         """Each reads something through the given client, and requires that an answer is up to date."""

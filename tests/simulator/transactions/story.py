@@ -11,6 +11,7 @@ from tests.simulator.groups import story as groups
 from tests.simulator.groups import world as groups_world
 from tests.simulator.replication import world as replication_world
 from tests.simulator.replication.counting import counting
+from tests.simulator.replication.lasting import VERDICTS, outlast_a_sickness
 from tests.simulator.replication.recovery import recover
 from tests.simulator.replication.watching import Watch
 from tests.simulator.seed_run import Result, run_story, trouble, until
@@ -47,7 +48,8 @@ async def story(simulation, watch):
     world = TransactionsWorld(simulation, watch)
     with counting(world):
         await world.begin()
-        await trouble(world, FAULTS, simulation.rng("faults"))
+        await outlast_a_sickness(world)
+        await trouble(world, FAULTS | VERDICTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
         await recover(world)

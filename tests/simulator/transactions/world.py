@@ -7,13 +7,13 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from streamkeep import Client
+from streamkeep import Client, Producer
 from streamkeep_common.methods import ADD_TO_TRANSACTION, END_TRANSACTION, STAGE_OFFSETS, WRITE_MARKERS
 from tests.simulator.groups.world import TOPIC, GroupsWorld
 from tests.simulator.replication.world import ANY_TIME, COMPACTED, RACKS, Topic
 from tests.simulator.victim import wake
 from tests.support.transaction_history.ledger import BALANCES
-from tests.support.transaction_history.workload import PARTITIONS, PROGRAMS, Program, Workload
+from tests.support.transaction_history.workload import ALL_PARTITIONS, PARTITIONS, PROGRAMS, Program, Workload
 
 TOPICS = (replace(TOPIC, partitions=2), Topic("table", 1, 3, COMPACTED))
 ROLLING = {**ANY_TIME, "segment_bytes": "4096"}
@@ -92,6 +92,20 @@ class TransactionsWorld(GroupsWorld):
             await self.admin.create_topic(
                 name, partitions=partitions, replication_factor=3, settings=settings
             )
+
+    def ask_for_service(self):
+        """Two transactions over all partitions. They are aborted, so that the ledger need not know them."""
+
+        async def transact():
+            async with Producer(self._client, transactional_id="pulse") as producer:
+                for _ in range(2):  # The second has to wait for the markers of the first.
+                    async with producer.transaction() as transaction:
+                        for topic, number in ALL_PARTITIONS:
+                            await transaction.send_and_wait(topic, b"pulse", key=b"pulse", partition=number)
+                        await transaction.abort()
+
+        unserved, asked = super().ask_for_service(), self._operator_machine.spawn(transact())
+        return lambda: unserved() + ([] if asked.done() and not asked.result() else ["a transaction waits"])
 
     def run_on(self, machine, work):
         """Start `work(client)`. Whatever it raises ends the simulation."""

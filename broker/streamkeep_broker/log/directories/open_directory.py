@@ -121,9 +121,14 @@ class OpenDirectory:
 
     async def bind(self, cluster_id: str, cluster_epoch: int) -> None:
         """Store the cluster id and epoch in the directory. Raises ClusterMismatchError or OSError."""
-        await self._change_identity(
-            partial(bind_to_cluster, cluster_id=cluster_id, cluster_epoch=cluster_epoch)
-        )
+        known = self.identity
+        # Every new session binds again, and must not wait for a disk that may hang.
+        if not (
+            known.cluster_id == cluster_id and known.cluster_epoch >= cluster_epoch and known.has_tier_notes
+        ):
+            await self._change_identity(
+                partial(bind_to_cluster, cluster_id=cluster_id, cluster_epoch=cluster_epoch)
+            )
         self.start_is_known = True
 
     async def remember(self, position: MetadataPosition) -> bool:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.directories.flush_note import FLUSH_NOTE_NAME
 from streamkeep_broker.log.directories.identity import (
     CLEAN_NAME,
     IDENTITY_NAME,
@@ -52,6 +53,7 @@ _OTHER_NAMES = frozenset(
         CLEAN_NAME,
         FILE_NAME,
         POSITION_NAME,
+        FLUSH_NOTE_NAME,
         JOURNAL_NAME,
         RETIRED_JOURNAL_NAME,
         "lost+found",

@@ -1,0 +1,85 @@
+"""One machine stays sick, and service must resume anyway; and verdicts that no evidence supports."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import suppress
+
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.methods import ALTER_SET_ASIDE
+from streamkeep_common.seams import RpcError
+from streamkeep_proto.v1.coordinator_pb2 import AlterSetAsideRequest
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK, SetAside
+from tests.simulator.faults import note
+from tests.simulator.replication.recovery import out_of_sync
+from tests.simulator.replication.world import ReplicationWorld
+from tests.simulator.seed_run import until
+from tests.simulator.sickness import PROMISED_S, SICKNESSES, Illness
+from tests.simulator.violation import require
+
+RESUMES = "service resumes while one machine is sick"
+PROOF_S = 2.0
+"""What is asked this long before the deadline must be done by then."""
+
+
+async def outlast_a_sickness(world: ReplicationWorld) -> None:
+    """Only the sickness is repaired afterwards: a mark stays, and meets the faults that follow."""
+    rng = world.simulation.rng("sickness")
+    await until(lambda: not out_of_sync(world), 15, "all are in sync before the lasting fault")
+    await asyncio.sleep(rng.uniform(1.0, 2.0))
+    name = rng.choice(list(SICKNESSES))
+    machines = rng.sample(list(world.brokers), 2)
+    if rng.random() < 0.3 and (active := world.active()) is not None and active.number not in machines:
+        machines[0] = active.number
+    note(world, "lasting fault", f"{name}: machines {machines}")
+    illness = Illness(world.fabric, world.hosts, *machines)
+    SICKNESSES[name](illness)
+    await asyncio.sleep(PROMISED_S - PROOF_S)
+    unserved = world.ask_for_service()
+    await asyncio.sleep(PROOF_S)
+    require(not unserved(), RESUMES, f"{name} on machine {machines[0]}: {unserved()}")
+    illness.repair()
+
+
+async def force_verdict(world: ReplicationWorld, rng: random.Random) -> None:
+    """Any broker is set aside, however many are already."""
+    active = world.active()
+    rounds = active and active.coordinator._active_tasks._rounds
+    if not rounds:
+        return
+    number = rng.choice(list(world.brokers))
+    mark = SetAside(cause=rng.choice((BROKEN_LINK, SLOW_DISK)), reason="by lot", hold_ms=rng.randrange(8_000))
+
+    async def force() -> None:
+        with suppress(StreamkeepError):
+            await rounds._mark(number, mark)
+
+    note(world, "verdict forced", number)
+    world.judge.guard(active.machine.spawn(force()))
+
+
+async def overrule(world: ReplicationWorld, rng: random.Random) -> None:
+    """An operator takes a broker back, or switches verdicts off for a while."""
+    if rng.random() < 0.5:
+        await _ask(world, AlterSetAsideRequest(take_back=[rng.choice(list(world.brokers))]))
+        return
+    await _ask(world, AlterSetAsideRequest(disabled=True))
+    await asyncio.sleep(rng.uniform(0.0, 3.0))
+    await _ask(world, AlterSetAsideRequest(disabled=False))
+
+
+async def _ask(world: ReplicationWorld, request: AlterSetAsideRequest) -> None:
+    async def call(address: str) -> None:
+        channel = world.operator_network.dial(address)
+        with suppress(RpcError):
+            await channel.call(ALTER_SET_ASIDE, request, timeout_s=1.0)
+        await channel.close()
+
+    if (active := world.active()) is not None:
+        note(world, "verdicts overruled", " ".join(str(request).split()))
+        await world.as_operator(call(active.address))
+
+
+VERDICTS = {force_verdict: 14, overrule: 1}
+"""To be added to a world's faults."""
