@@ -10,16 +10,16 @@ from typing import NamedTuple
 from streamkeep_common import methods
 from streamkeep_common.seams import ClientStream, Clock, Network, RpcError, Status
 from streamkeep_common.seams.running_time import RunningTimeout
+from streamkeep_common.server.echoes import FORGIVING, LATE_S
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.vitals_pb2 import CALL_ROUTE, METADATA_ROUTE, RECORD_ROUTE, Echo, Route
 
 PROBE = Echo(padding=bytes(10_000)).SerializeToString()
 """More than a jumbo frame holds."""
 
-ANSWER_S = 1.0
-"""How long a connection that has worked may take to answer, beyond what distance and lag explain."""
 OPEN_S, MAX_OPEN_S = 2.5, 5.0
-"""The same for a new connection: at first, and after one has timed out."""
+"""How long a new connection may take to answer: at first, and after one has timed out."""
+MAX_WAS_LATE_S = 2.0
 RETRY_S = 0.25
 RENEW_PROBES = 60
 """A connection is replaced after this many probes, because a firewall may refuse only new ones."""
@@ -57,7 +57,7 @@ class Probe:
         self.answered_at = -math.inf
         self._network, self._clock, self._interval_s, self._own_lag_s = surroundings
         self._asked_at: float | None = None
-        self._round_trip_s = 0.0
+        self._was_late_s = self._round_trip_s = 0.0
         self._open_s = OPEN_S
         self._renewal = AutoResetEvent()
         self._is_renewing = False
@@ -68,6 +68,17 @@ class Probe:
     def waiting_s(self) -> float:
         """How long an answer has been awaited, beyond what opening a connection over this distance takes."""
         return 0.0 if self._asked_at is None else max(0.0, self._clock.monotonic() - self._asked_at)
+
+    @property
+    def was_late_s(self) -> float:
+        """By how much the recent answers were late."""
+        return max(0.0, self._was_late_s - FORGIVING * (self._clock.monotonic() - self.answered_at))
+
+    def forgive(self) -> None:
+        """Forget all lateness so far."""
+        self._was_late_s = 0.0
+        if self._asked_at is not None:
+            self._asked_at = self._clock.monotonic()
 
     def renew(self) -> None:
         """Probe now, and again on a new connection, unless an answer is awaited already."""
@@ -102,7 +113,7 @@ class Probe:
             await self._renewal.wait(self._interval_s() + min(self._lag_s, MAX_EXCUSED_S))
             began_s = self._clock.monotonic()
             try:
-                await self._exchange(stream, ANSWER_S + 3 * self._round_trip_s)
+                await self._exchange(stream, LATE_S + 3 * self._round_trip_s)
             except TimeoutError:
                 self.lost_connection = True
                 raise
@@ -121,7 +132,10 @@ class Probe:
             answer = await stream.receive()
         if answer is None:
             raise RpcError(Status.UNAVAILABLE, "the server is stopping")
+        is_first = self.answer is None
         self.answer = Echo(route=answer.route, lag_ms=answer.lag_ms, in_doubt=answer.in_doubt)
+        late_s = 0.0 if is_first else max(0.0, self.waiting_s - LATE_S - self._lag_s)
+        self._was_late_s = min(self.was_late_s + late_s, MAX_WAS_LATE_S)
         self.answered_at, self._asked_at = self._clock.monotonic(), None
 
     @property

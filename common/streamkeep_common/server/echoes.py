@@ -9,8 +9,13 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from streamkeep_common.seams import ServerStream
+from streamkeep_common.seams.running_time import TICK_S
 from streamkeep_proto.v1.vitals_pb2 import Echo, Route
 
+LATE_S = 1.0
+"""An answer is late after this long, beyond what the lag at both ends explains."""
+FORGIVING = 0.2
+"""The rate at which a link that works makes up for having been late, so that loss and flapping add up."""
 LAG_SAMPLES = 20
 IDLE_S = 600.0
 """A stream without probes ends after this long. Brokers probe more often even in the largest cluster."""
@@ -25,17 +30,19 @@ class Echoes:
     def __init__(self, is_in_doubt: Callable[[], bool] = lambda: False) -> None:
         self._is_in_doubt = is_in_doubt
         self._lags_s: deque[float] = deque(maxlen=LAG_SAMPLES)
+        self._due_at = math.inf
         self._streams: dict[asyncio.Timeout, None] = {}
         self._is_closed = False
 
     @property
     def lag_s(self) -> float:
-        """By how much the event loop's latest timers were late, in total."""
-        return sum(self._lags_s)
+        """By how much the event loop's latest timers were late, in total, including an overdue one."""
+        return sum(self._lags_s) + max(0.0, asyncio.get_running_loop().time() - self._due_at)
 
     def lagged(self, seconds: float) -> None:
         """Record by how much a timer of the `RunningClock` was late."""
         self._lags_s.append(seconds)
+        self._due_at = asyncio.get_running_loop().time() + TICK_S
 
     async def answer(self, route: Route.ValueType, stream: ServerStream[Echo, Echo]) -> None:
         """Answer each probe on a stream that has arrived by this route."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from streamkeep_common.server.echoes import FORGIVING
 from streamkeep_proto.v1.metadata_pb2 import SetAside
 from streamkeep_proto.v1.vitals_pb2 import DiskVitals, LinkVitals, Route, Vitals
 
@@ -19,8 +20,6 @@ LEAST_TIMEOUT_S = 3.0
 """Links get this long even if sessions get less, because they are probed only once a second."""
 NEW_LINK_S = 5.0
 """The time that the first probe of a broker gets in addition."""
-FORGIVING = 0.2
-"""The rate at which a link that works makes up for having been late, so that loss and flapping add up."""
 
 SLOW_FLUSH_US = 200_000
 SLOW_FACTOR = 10
@@ -122,10 +121,15 @@ class Evidence:
             and each.waiting_ms / 1000
             >= grace_s + lags_s[link.source] + lags_s[link.target] + NEW_LINK_S * each.is_new
         ]
+        recalled = {link: each.was_late_ms / 1000 for link, each in _links(patients) if each.was_late_ms}
+        for link, late_s in recalled.items():  # the rest must be observed
+            self._late_s[link.pair] = max(self._late_s.get(link.pair, 0.0), min(late_s, limit_s / 2))
         scores = {pair: late_s - FORGIVING * elapsed_s for pair, late_s in self._late_s.items()}
         scores |= {link.pair: min(self._late_s.get(link.pair, 0.0) + elapsed_s, limit_s) for link in late}
         self._late_s = {pair: late_s for pair, late_s in scores.items() if late_s > 0}
-        self._lately = [link for link in dict.fromkeys(self._lately + late) if link.pair in self._late_s]
+        self._lately = [
+            link for link in dict.fromkeys([*self._lately, *recalled, *late]) if link.pair in self._late_s
+        ]
         doubtful = [link for link in dict.fromkeys([*waiting, *self._lately]) if _joins(patients, link)]
         return doubtful, [link for link in late if scores[link.pair] >= limit_s]
 

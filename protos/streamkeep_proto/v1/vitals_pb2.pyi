@@ -129,7 +129,7 @@ class Vitals(_message.Message):
     """By how much the last 20 timers of the broker's event loop were late, in total. They are 100 ms apart."""
     @_builtins.property
     def links(self) -> _containers.RepeatedCompositeFieldContainer[Global___LinkVitals]:
-        """The links that are late or avoid a record port, longest wait first; at most 64."""
+        """The links that are or were late, or avoid a record port, longest wait first; at most 64."""
 
     @_builtins.property
     def disks(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskVitals]:
@@ -161,6 +161,7 @@ class LinkVitals(_message.Message):
     WAITING_MS_FIELD_NUMBER: _builtins.int
     IS_NEW_FIELD_NUMBER: _builtins.int
     RECORD_PORT_CLOSED_FIELD_NUMBER: _builtins.int
+    WAS_LATE_MS_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker that is probed; 0 = the active coordinator."""
     route: Global___Route.ValueType
@@ -171,6 +172,8 @@ class LinkVitals(_message.Message):
     """This run of the server has never answered by this route."""
     record_port_closed: _builtins.bool
     """The latest answer came through gRPC, because the record port accepts no connection."""
+    was_late_ms: _builtins.int
+    """By how much the answers that came were late, less a fifth of the time since. This outlasts a change of coordinator."""
     def __init__(
         self,
         *,
@@ -179,10 +182,11 @@ class LinkVitals(_message.Message):
         waiting_ms: _builtins.int = ...,
         is_new: _builtins.bool = ...,
         record_port_closed: _builtins.bool = ...,
+        was_late_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "is_new", b"is_new", "record_port_closed", b"record_port_closed", "route", b"route", "waiting_ms", b"waiting_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "is_new", b"is_new", "record_port_closed", b"record_port_closed", "route", b"route", "waiting_ms", b"waiting_ms", "was_late_ms", b"was_late_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -241,7 +241,9 @@ class SimChannel:
         self._fabric = fabric
         self._process = process
         self._address = address
-        self._connections: dict[str, Connection] = {}
+        self._connection: Connection | None = None
+        self._direct: list[Connection] = []
+        """One for each stream on a record port."""
         self._closed = False
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
@@ -264,7 +266,7 @@ class SimChannel:
         if self._fabric.time() < self._avoided_until.get(self._address, 0.0):
             return self._open(fallback(method))
         if self._may_connect(CALLS) and self._may_connect(RECORDS):
-            return self._open(method, RECORDS)
+            return self._open_direct(method)
         return self._openings.start(self._fall_back(method))
 
     async def _fall_back(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
@@ -272,9 +274,13 @@ class SimChannel:
         if not self._may_connect(CALLS):  # where the record port is looked up
             raise RpcError(Status.UNAVAILABLE, f"failed to connect to {self._address}: timed out")
         if self._may_connect(RECORDS):
-            return self._open(method, RECORDS)
+            return self._open_direct(method)
         self._avoided_until[self._address] = self._fabric.time() + AVOIDED_S
         return self._open(fallback(method))
+
+    def _open_direct(self, method: StreamMethod[Q, R]) -> SimClientStream[Q, R]:
+        self._direct.append(self._fabric.connect(self._process, self._address, RECORDS))
+        return self._direct[-1].open(method)
 
     def _may_connect(self, port: str) -> bool:
         return self._fabric.may_connect(self._process.name, self._address.rpartition(":")[0], port)
@@ -282,14 +288,12 @@ class SimChannel:
     async def close(self) -> None:
         self._closed = True
         self._openings.cancel()
-        for connection in self._connections.values():
+        for connection in filter(None, (self._connection, *self._direct)):
             connection.close_end_of(self._process)
 
-    def _open(
-        self, method: UnaryMethod[Q, R] | StreamMethod[Q, R], port: str = CALLS
-    ) -> SimClientStream[Q, R]:
+    def _open(self, method: UnaryMethod[Q, R] | StreamMethod[Q, R]) -> SimClientStream[Q, R]:
         if self._closed:
             raise RpcError(Status.CANCELLED, "the channel is closed")
-        if port not in self._connections or not self._connections[port].alive:
-            self._connections[port] = self._fabric.connect(self._process, self._address, port)
-        return self._connections[port].open(method)
+        if self._connection is None or not self._connection.alive:
+            self._connection = self._fabric.connect(self._process, self._address)
+        return self._connection.open(method)
