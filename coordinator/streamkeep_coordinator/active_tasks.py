@@ -34,6 +34,8 @@ POLL_INTERVAL_S = 5.0
 The interval is long so that brokers that join at about the same time are usually all seen by one check.
 """
 
+RESIGNING_S = 2.0
+"""How long a resignation is attempted, because the transfer has to cross those links too."""
 RESIGN_EVERY_S = 60.0
 """The least time between two resignations over broken links, in case the other coordinators have them too."""
 
@@ -241,9 +243,8 @@ class ActiveTasks:
     def _resign(self) -> None:
         if self._clock.monotonic() - self._resigned_at >= RESIGN_EVERY_S:
             self._resigned_at = self._clock.monotonic()
-            self._transfer_leadership(
-                "half of the machines get no large messages through to this coordinator"
-            )
+        if self._clock.monotonic() - self._resigned_at <= RESIGNING_S:
+            self._transfer_leadership("the links of half of the machines to this coordinator are failing")
 
     def _transfer_leadership(self, reason: str = "lost contact with all brokers") -> None:
         _logger.warning("%s; transferring leadership to another coordinator", reason)

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from streamkeep_common import methods
+from streamkeep_common.image.set_aside import FORGIVING, LATE_S
 from streamkeep_common.seams import ClientStream, Clock, Network, RpcError, Status
 from streamkeep_common.seams.running_time import RunningTimeout
-from streamkeep_common.server.echoes import FORGIVING, LATE_S
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.vitals_pb2 import CALL_ROUTE, METADATA_ROUTE, RECORD_ROUTE, Echo, Route
 

@@ -1,4 +1,4 @@
-"""What it means for a partition that a broker is set aside. Leaders and the coordinator share these rules.
+"""What it means for a partition that a broker is set aside. Brokers and the coordinator share these rules.
 
 A broker that is set aside keeps replicating, but nothing waits for it while enough others are in sync.
 
@@ -13,6 +13,10 @@ from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage
 from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
 
+LATE_S = 1.0
+"""A probe's answer is late after this long, beyond what the lag at both ends explains."""
+FORGIVING = 0.2
+"""The rate at which a link that works makes up for having been late, so that loss and flapping add up."""
 LEAST_COPIES = 2
 """The fewest in-sync replicas that setting a broker aside may leave, even if min ISR is lower."""
 

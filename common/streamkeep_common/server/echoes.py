@@ -12,10 +12,6 @@ from streamkeep_common.seams import ServerStream
 from streamkeep_common.seams.running_time import TICK_S
 from streamkeep_proto.v1.vitals_pb2 import Echo, Route
 
-LATE_S = 1.0
-"""An answer is late after this long, beyond what the lag at both ends explains."""
-FORGIVING = 0.2
-"""The rate at which a link that works makes up for having been late, so that loss and flapping add up."""
 LAG_SAMPLES = 20
 IDLE_S = 600.0
 """A stream without probes ends after this long. Brokers probe more often even in the largest cluster."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from streamkeep_common.server.echoes import FORGIVING
+from streamkeep_common.image.set_aside import FORGIVING
 from streamkeep_proto.v1.metadata_pb2 import SetAside
 from streamkeep_proto.v1.vitals_pb2 import DiskVitals, LinkVitals, Route, Vitals
 

@@ -32,7 +32,7 @@ class Verdicts(NamedTuple):
     """The new mark of each broker whose standing changes, or None if it returns. Those come first."""
     doubts: list[Doubt]
     suspects_coordinator: bool = False
-    """Whether half of the machines get no large messages through to this coordinator, so it should resign."""
+    """Whether the links of half of the machines to this coordinator are in doubt, so it should resign."""
 
 
 class Triage:
@@ -48,6 +48,9 @@ class Triage:
         """Return the verdicts. Call this a few times a second. `own_lag_s` is this coordinator's lag."""
         found = self._evidence.weigh(patients, now, own_lag_s=own_lag_s)
         machines = {each.machine for each in patients.values()}
+        cut_off = {patients[each.source].machine for each in found.doubtful if each.target == COORDINATOR}
+        if is_own_fault := len(cut_off) > 1 and not is_minority(cut_off, machines):
+            found = found._replace(doubtful=[each for each in found.doubtful if each.target != COORDINATOR])
         suspects = _suspects(patients, found)
         is_clear = is_minority(suspects, machines)
         accused = _accuse(patients, found, suspects, machines) if is_clear else {}
@@ -56,10 +59,7 @@ class Triage:
         )
         self._well_since = {each: self._well_since.get(each, now) for each in machines - unwell}
         changes = self._changes(patients, accused, machines, now)
-        cut_off = {patients[each.source].machine for each in found.broken if each.target == COORDINATOR}
-        return Verdicts(
-            changes, doubts(patients, found), len(cut_off) > 1 and not is_minority(cut_off, machines)
-        )
+        return Verdicts(changes, doubts(patients, found), is_own_fault and bool(found.broken))
 
     def _changes(
         self, patients: Patients, accused: dict[Machine, SetAside], machines: set[Machine], now: float
