@@ -55,9 +55,10 @@ class Illness:
 
         self._repairs.append(asyncio.ensure_future(keep_flapping()).cancel)
 
-    def slow_disks(self, delay_s: tuple[float, float] | None) -> None:
-        """Of its coordinator too. With None, they hang."""
-        for workers in [host.machine.workers for host, at in self._hosts.items() if at == self._number]:
+    def slow_disks(self, delay_s: tuple[float, float] | None, *, only: str = "") -> None:
+        """Of its hosts that have `only` in their names. With None, they hang."""
+        hosts = [host for host, at in self._hosts.items() if at == self._number and only in host.name]
+        for workers in [host.machine.workers for host in hosts]:
             self._repairs += [
                 workers.resume,
                 lambda w=workers, was=workers.delay_s: setattr(w, "delay_s", was),

@@ -26,7 +26,9 @@ PROOF_S = 2.0
 async def outlast_a_sickness(world: ReplicationWorld) -> None:
     """Only the sickness is repaired afterwards: a mark stays, and meets the faults that follow."""
     rng = world.simulation.rng("sickness")
-    await until(lambda: world.active() and not out_of_sync(world), 15, "all are in sync before the lasting fault")
+    await until(
+        lambda: world.active() and not out_of_sync(world), 15, "all are in sync before the lasting fault"
+    )
     await asyncio.sleep(rng.uniform(1.0, 2.0))
     name = rng.choice(list(SICKNESSES))
     machines = rng.sample(list(world.brokers), 2)
