@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from streamkeep_broker.log.directories.flush_note import read_flush_note, write_flush_note
+from streamkeep_broker.log.directories.flush_note import note_flush
 from streamkeep_broker.log.directories.flush_times import SLOW_S
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.manager import LogManager
@@ -17,7 +17,7 @@ from streamkeep_common.server.echoes import as_uint32
 from streamkeep_proto.v1.vitals_pb2 import DiskVitals
 
 MAX_PATH = 200
-CHECK_S = 2.0
+CHECK_S = 1.0
 SETTLED_S = 60.0
 """The best time falls quickly after a start, so it is stored after this long, or once the disk is slow."""
 
@@ -47,19 +47,15 @@ async def remember_best_flushes(logs: LogManager, clock: Clock, *, may_store: Ca
 
 
 async def _remember(log_dir: OpenDirectory, disk: Disk, clock: Clock, may_store: Callable[[], bool]) -> None:
-    volume, settled_at, stored_s = log_dir.volume, clock.monotonic() + SETTLED_S, math.nan
+    volume, settled_at, stored_s = log_dir.volume, clock.monotonic() + SETTLED_S, math.inf
     while not log_dir.directory.is_offline:
         recent, times = volume.recent_flushes(), volume.flush_times
-        is_slow = recent is not None and recent.median_s >= SLOW_S
-        try:
-            if is_slow or clock.monotonic() >= settled_at:
-                if math.isnan(stored_s):
-                    stored_s = await volume.run_blocking(partial(read_flush_note, disk, log_dir.path))
-                    times.usual_s = min(times.usual_s, stored_s)
-                if times.usual_s < stored_s / 2 and may_store():
-                    stored_s = times.usual_s
-                    await volume.run_blocking(partial(write_flush_note, disk, log_dir.path, stored_s))
-        except OSError as error:  # the flushes themselves decide whether the disk is full or has failed
-            _logger.warning("cannot keep the best flush time of %s: %s", log_dir.path, error)
-            return
+        is_due = clock.monotonic() >= settled_at or (recent is not None and recent.median_s >= SLOW_S)
+        if is_due and times.usual_s < stored_s / 2 and may_store():
+            try:
+                stored_s = await volume.run_blocking(partial(note_flush, disk, log_dir.path, times.usual_s))
+            except OSError as error:  # the flushes themselves decide whether the disk is full or has failed
+                _logger.warning("cannot keep the best flush time of %s: %s", log_dir.path, error)
+                return
+            times.usual_s = min(times.usual_s, stored_s)
         await clock.sleep(CHECK_S)

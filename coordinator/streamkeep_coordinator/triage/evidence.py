@@ -18,6 +18,8 @@ COORDINATOR = 0
 
 LEAST_TIMEOUT_S = 3.0
 """Links get this long even if sessions get less, because they are probed only once a second."""
+LONGEST_ROUND_S = 0.5
+"""One look at the reports vouches for at most this long, even if a slow commit has delayed it."""
 NEW_LINK_S = 5.0
 """The time that the first probe of a broker gets in addition."""
 
@@ -87,11 +89,11 @@ class Evidence:
         self._lately: list[Link] = []
         self._slow_s: dict[int, float] = {}
         self._degraded_s: dict[int, float] = {}
-        self._now: float | None = None
+        self._now = 0.0
 
     def weigh(self, patients: Patients, now: float, *, own_lag_s: float) -> Findings:
         """Add the time since the last call to the scores. `own_lag_s` is this coordinator's lag."""
-        elapsed_s, self._now = now - (now if self._now is None else self._now), now
+        elapsed_s, self._now = min(now - (self._now or now), LONGEST_ROUND_S), now
         heard = {key: each for key, each in patients.items() if now - each.heard_at <= self._timeout_s / 2}
         lags_s = {COORDINATOR: own_lag_s} | {key: each.vitals.lag_ms / 1000 for key, each in heard.items()}
         doubtful, broken = self._weigh_links(patients, lags_s, elapsed_s)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import suppress
+from itertools import combinations
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.methods import ALTER_SET_ASIDE
@@ -19,6 +20,7 @@ from tests.simulator.sickness import PROMISED_S, SICKNESSES, Illness
 from tests.simulator.violation import require
 
 RESUMES = "service resumes while one machine is sick"
+ONLY_A_MINORITY = "trouble that most machines share sets none aside"
 PROOF_S = 2.0
 """What is asked this long before the deadline must be done by then."""
 
@@ -45,6 +47,28 @@ async def outlast_a_sickness(world: ReplicationWorld) -> None:
     await asyncio.sleep(PROOF_S)
     require(not unserved(), RESUMES, f"{name} on machine {machines[0]}: {unserved()}")
     illness.repair()
+
+
+async def judge_a_lonely_leader(world: ReplicationWorld) -> None:
+    """Broker 1 is set aside when broker 2 has just returned, and lacks records."""
+    await asyncio.sleep(1.0)
+    world.brokers[2].kill()
+    await asyncio.sleep(3.0)
+    world.fabric.cut_both("broker-1", "broker-2")
+    world.brokers[2].start()
+    await until(lambda: world.brokers[2].is_ready, 10, "broker 2 is back")
+    active = world.active()
+    await active.machine.spawn(active.coordinator._active_tasks._rounds._mark(1, SetAside(cause=BROKEN_LINK)))
+    await asyncio.sleep(2.0)
+
+
+async def break_all_links(world: ReplicationWorld) -> None:
+    await asyncio.sleep(2.0)
+    for one, other in combinations(world.brokers.values(), 2):
+        world.fabric.cut_both(one.name, other.name)
+    await asyncio.sleep(PROMISED_S)
+    aside = [key for key, each in world.judge.metadata.image.brokers.items() if each.set_aside]
+    require(not aside, ONLY_A_MINORITY, f"brokers {aside}")
 
 
 async def force_verdict(world: ReplicationWorld, rng: random.Random) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -19,11 +20,13 @@ from streamkeep_common.image import ClusterImage, LeaderAndIsr, PartitionImage, 
 from streamkeep_coordinator.metadata import elections
 from streamkeep_coordinator.metadata.leadership import alter_partitions, reelection
 from streamkeep_coordinator.metadata.leadership.alter_partitions import _Altering
+from streamkeep_coordinator.triage import verdicts
 from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
 from streamkeep_proto.v1.replication_pb2 import FollowStart
 from tests.simulator.disk.files import SimFile
 from tests.simulator.mutant import Mutant, look_with
-from tests.simulator.replication.story import run_seed
+from tests.simulator.replication.lasting import break_all_links, judge_a_lonely_leader
+from tests.simulator.replication.story import run_seed, run_short_seed
 
 
 def in_the_simulated_cluster(seed: int) -> str:
@@ -151,7 +154,71 @@ def follow_past_dropped_tombstones() -> AbstractContextManager[None]:
     return patch.object(Leadership, "lacks_tombstones", lambda *_, **__: False)
 
 
+def with_a_verdict(seed: int) -> str:
+    return look_with(partial(run_short_seed, story=judge_a_lonely_leader), seed)
+
+
+def with_all_links_broken(seed: int) -> str:
+    return look_with(partial(run_short_seed, story=break_all_links), seed)
+
+
+@contextmanager
+def hand_over_to_any_replica() -> Iterator[None]:
+    """A leader that is set aside gives way to a healthy replica, whether or not that has all records."""
+    rightly = elections.elect
+
+    def elect(image: ClusterImage, partition: PartitionImage, **options: Any) -> LeaderAndIsr:
+        elected = rightly(image, partition, **options)
+        healthy = [
+            each for each in partition.replicas if image.is_live(each) and not image.brokers[each].set_aside
+        ]
+        if elected.leader and image.brokers[elected.leader].set_aside and healthy:
+            return elections.unclean_election(partition, healthy[0])
+        if elected.leader != partition.leader and (lagging := set(healthy) - partition.holders):
+            return elections.unclean_election(partition, min(lagging))
+        return elected
+
+    with patch.object(reelection, "elect", elect):
+        yield
+
+
+@contextmanager
+def spare_below_min_isr() -> Iterator[None]:
+    """A broker that is set aside leaves the ISR as a stalled one does, as long as any other is in it."""
+
+    def is_spared(self: Any, broker_id: int, isr: Any) -> bool:
+        return len(isr) > 1 and self._image.brokers[broker_id].set_aside is not None
+
+    with patch.object(elections._View, "_is_spared", is_spared):
+        yield
+
+
+@contextmanager
+def accuse_a_majority() -> Iterator[None]:
+    """Whoever has a broken link is set aside, however many that are."""
+    with patch.object(verdicts, "is_minority", lambda some, machines: len(some) < len(machines)):
+        yield
+
+
 MUTANTS = (
+    Mutant(
+        "hand-over-to-any-replica",
+        "a leader that is set aside is succeeded by a replica that lacks records",
+        hand_over_to_any_replica,
+        with_a_verdict,
+    ),
+    Mutant(
+        "spare-below-min-isr",
+        "a verdict takes a partition below its min ISR",
+        spare_below_min_isr,
+        with_a_verdict,
+    ),
+    Mutant(
+        "accuse-a-majority",
+        "most machines are set aside",
+        accuse_a_majority,
+        with_all_links_broken,
+    ),
     Mutant(
         "acknowledge-before-flush",
         "records are acknowledged before followers have flushed them",

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from unittest.mock import patch
 
 from streamkeep_broker.replication.pushing import followed, push_session
@@ -63,3 +64,16 @@ def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True) ->
         keep_trace=keep_trace,
         has_rows=True,
     )
+
+
+def run_short_seed(seed: int, story: Callable[[ReplicationWorld], Awaitable[None]]) -> Result:
+    """Only `story` happens to a world of three brokers. Raises SeedFailedError."""
+
+    async def tell(simulation: Simulation) -> Result:
+        world = ReplicationWorld(simulation, watch, replace(Plan.draw(simulation), brokers=3))
+        await world.begin()
+        await story(world)
+        return Result.of(simulation)
+
+    watch = Watch()
+    return run_story(seed, tell, shortened=shortened(watch))

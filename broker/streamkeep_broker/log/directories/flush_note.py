@@ -13,12 +13,15 @@ FLUSH_NOTE_NAME = "best-flush-time"
 _TITLE = "streamkeep best flush time 1: microseconds"
 
 
-def write_flush_note(disk: Disk, directory: Path, seconds: float) -> None:
-    """Replace the directory's file durably. Raises OSError."""
-    disk.write_file(directory / FLUSH_NOTE_NAME, seal([_TITLE, str(math.ceil(seconds * 1e6))]))
+def note_flush(disk: Disk, directory: Path, seconds: float) -> float:
+    """Store this flush time if it is the best so far, and return the best. Raises OSError."""
+    stored_s = _read(disk, directory)
+    if seconds < stored_s:
+        disk.write_file(directory / FLUSH_NOTE_NAME, seal([_TITLE, str(math.ceil(seconds * 1e6))]))
+    return min(seconds, stored_s)
 
 
-def read_flush_note(disk: Disk, directory: Path) -> float:
+def _read(disk: Disk, directory: Path) -> float:
     """Return the stored time in seconds, or infinity if the file is missing or damaged. Raises OSError."""
     try:
         title, number = unseal(disk.read_file(directory / FLUSH_NOTE_NAME))
