@@ -17,7 +17,7 @@ from streamkeep_proto.v1.vitals_pb2 import CALL_ROUTE, METADATA_ROUTE, RECORD_RO
 PROBE = Echo(padding=bytes(10_000)).SerializeToString()
 """More than a jumbo frame holds."""
 
-OPEN_S, MAX_OPEN_S = 2.5, 5.0
+OPEN_S, MAX_OPEN_S = 3.5, 5.0
 """How long a new connection may take to answer: at first, and after one has timed out."""
 MAX_WAS_LATE_S = 2.0
 RETRY_S = 0.25

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from streamkeep_common.image.set_aside import FORGIVING
 from streamkeep_proto.v1.metadata_pb2 import SetAside
-from streamkeep_proto.v1.vitals_pb2 import DiskVitals, LinkVitals, Route, Vitals
+from streamkeep_proto.v1.vitals_pb2 import CALL_ROUTE, RECORD_ROUTE, DiskVitals, LinkVitals, Route, Vitals
 
 COORDINATOR = 0
 """The target of the links that lead to the active coordinator."""
@@ -20,6 +20,8 @@ LEAST_TIMEOUT_S = 3.0
 """Links get this long even if sessions get less, because they are probed only once a second."""
 LONGEST_ROUND_S = 0.5
 """One look at the reports vouches for at most this long, even if a slow commit has delayed it."""
+FALLBACK_S = 2.5
+"""The time that a record port gets in addition while gRPC works, to find it closed and fall back to gRPC."""
 NEW_LINK_S = 5.0
 """The time that the first probe of a broker gets in addition."""
 
@@ -121,7 +123,7 @@ class Evidence:
             if link.source in lags_s
             and link.target in lags_s
             and each.waiting_ms / 1000
-            >= grace_s + lags_s[link.source] + lags_s[link.target] + NEW_LINK_S * each.is_new
+            >= grace_s + lags_s[link.source] + lags_s[link.target] + _extra_s(link, waiting)
         ]
         recalled = {link: each.was_late_ms / 1000 for link, each in _links(patients) if each.was_late_ms}
         for link, late_s in recalled.items():  # the rest must be observed
@@ -140,6 +142,11 @@ def _links(patients: Patients) -> Iterator[tuple[Link, LinkVitals]]:
     for source, patient in patients.items():
         for each in patient.vitals.links:
             yield Link(source, each.broker_id, each.route), each
+
+
+def _extra_s(link: Link, waiting: Mapping[Link, LinkVitals]) -> float:
+    may_fall_back = link.route == RECORD_ROUTE and link._replace(route=CALL_ROUTE) not in waiting
+    return NEW_LINK_S * waiting[link].is_new + FALLBACK_S * may_fall_back
 
 
 def _joins(patients: Patients, link: Link) -> bool:

@@ -154,6 +154,14 @@ def test_a_first_probe_gets_more_time():
     assert not bench.run(10)
 
 
+def test_a_record_port_gets_time_to_fall_back_to_grpc():
+    bench = Bench()
+    for waiting_ms, aside in ((3_400, set()), (3_600, {1})):
+        late = [LinkVitals(broker_id=1, route=RECORD_ROUTE, waiting_ms=waiting_ms)]
+        bench.more_links = {2: late, 3: late}
+        assert bench.run(3) == aside
+
+
 def test_the_last_link_to_recover_from_an_outage_of_all_is_not_blamed():
     bench = Bench()
     bench.cut(*permutations((1, 2, 3), 2))
