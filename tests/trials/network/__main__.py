@@ -51,7 +51,7 @@ def parse_arguments():
     parser.add_argument("--roles", type=some_of(ROLES), help="standby, active or both; Kafka gets the first")
     parser.add_argument("--clients", type=some_of(Streamkeep.CLIENTS), help="sdk, librdkafka, java")
     parser.add_argument("--peer", choices=["kafka"], help="run the faults against Kafka instead")
-    parser.add_argument("--keep", action="store_true", help="keep the logs even if the trial passes")
+    parser.add_argument("--keep", action="store_true", help="keep the logs even if the trial passes or is interrupted")
     return parser.parse_args()
 
 
@@ -105,7 +105,8 @@ def main():
         with closing(Machines(folder)) as machines:
             findings = asyncio.run(run(arguments, machines))
     except KeyboardInterrupt:
-        shutil.rmtree(folder)
+        if not arguments.keep:
+            shutil.rmtree(folder)
         return 130
     except Exception:
         findings = [traceback.format_exc()]

@@ -41,18 +41,19 @@ async def roll_with_a_broker_aside(name, machines, cluster, load, rounds):
 
     await eventually(is_aside)
     assert await rounds.until_steady(), f"service has not resumed with {name}"
-    began_s = time.perf_counter()
+    print(f"a rolling restart with {name} on machine {victim}")
     for role in PORTS:
         for number in NUMBERS:
+            began_s = time.perf_counter()
             await cluster.restart(role, number)
             done = await cluster.streamctl("cluster", "health", "--wait", "--timeout", "300")
             assert not done.returncode, (
                 f"the rollout hangs after {role} {number}:\n{done.stdout}{done.stderr}"
             )
+            took_s, pause_s = time.perf_counter() - began_s, max(load.pauses(began_s).values())
+            print(f"    {role} {number} took {took_s:.0f} s, with a longest pause of {pause_s:.1f} s")
     assert await rounds.until_steady(), "service has not resumed after the rollout"
-    took_s, pause_s = time.perf_counter() - began_s, max(load.pauses(began_s).values())
     await is_aside()
-    print(f"a rolling restart with {name} on machine {victim}: {took_s:.0f} s, longest pause {pause_s:.1f} s")
     await rounds.repair(awaits_return=False)
 
 
