@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
     from streamkeep_proto.v1.vitals_pb2 import Doubt
 
 SET_ASIDE = "set aside"
+ASK_FENCED_S = 1.5
+"""A fenced broker is usually down, so a report does not wait long for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +52,7 @@ def mark_text(broker: BrokerInfo) -> str:
 
 
 async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -> list[Problem]:
-    """Ask the active coordinator for the trouble that has no verdict."""
+    """Ask the active coordinator for the trouble that has no verdict, and fenced brokers for theirs."""
     from streamkeep import StreamkeepError
     from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 
@@ -63,9 +66,29 @@ async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -
     except StreamkeepError as error:
         text = f"could not check the links and disks: {error.message or error}"
         return [Notice("link", "all", text)]
+    causes = await asyncio.gather(*(_why_fenced(cluster, each) for each in described.brokers if each.fenced))
     if described.set_aside_disabled:
-        return [off, *(each for each in of_doubts(doubts) if each.kind == "broker")]
-    return list(of_doubts(doubts))
+        return [off, *filter(None, causes), *(each for each in of_doubts(doubts) if each.kind == "broker")]
+    return [*filter(None, causes), *of_doubts(doubts)]
+
+
+async def _why_fenced(cluster: Cluster, broker: BrokerInfo) -> Problem | None:
+    """Return a notice if a fenced broker answers, because a restart is then not what it needs."""
+    from streamkeep import StreamkeepError
+    from streamkeep_proto.v1.broker_pb2 import STALLED
+
+    try:
+        async with asyncio.timeout(ASK_FENCED_S):
+            dirs = await cluster.admin.describe_log_dirs(broker.broker_id)
+    except (StreamkeepError, TimeoutError):
+        return None
+    name, machine = str(broker.broker_id), broker.address.rpartition(":")[0]
+    running = f"broker {name} is fenced, but running on {machine}"
+    if stalled := [each.path for each in dirs if each.state == STALLED]:
+        return Notice("disk", name, f"{running}, where flushes of {stalled[0]} do not end")
+    return Notice(
+        "link", name, f"{running}: unless it is starting or stopping, it cannot reach the coordinators"
+    )
 
 
 def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:

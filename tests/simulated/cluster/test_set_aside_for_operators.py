@@ -97,6 +97,21 @@ def test_trouble_without_a_verdict_is_a_notice_whichever_coordinator_is_asked_fi
     run_ward(story)
 
 
+def test_a_fenced_broker_that_is_running_is_told_from_one_that_is_down():
+    async def story(ward):
+        async def causes():
+            return [each.problem for each in await check_health(operator(ward)) if each.kind == "link"]
+
+        SICKNESSES["cut off"](ward.illness(2))
+        await asyncio.sleep(10)
+        (cause,) = await causes()
+        assert "running on broker-2" in cause and "cannot reach the coordinators" in cause
+        ward.brokers[2].kill()
+        assert await causes() == []
+
+    run_ward(story)
+
+
 def test_a_refused_write_does_not_advise_restarts_while_every_broker_is_up():
     async def story(ward):
         await ward.use("writes")
