@@ -1,9 +1,9 @@
 """`make bench ONLY=instructions`: what small writes cost, in a measure that a busy machine does not change.
 
 Three real brokers, a coordinator and the SDK run in one process, in virtual time, under Callgrind. Each row
-is compared with that of another commit on this Python, without what an idle cluster spends. The kernel, gRPC,
-cold caches and the garbage collector are not counted, so watch the system calls too (a reading of the clock
-counts as one), and confirm a gain with `make bench ONLY=lockstep`. It needs Linux, valgrind and cc.
+is compared with that of another commit on this Python. The kernel, gRPC, cold caches and the garbage
+collector are not counted, so watch the system calls too (a reading of the clock may count as one), and
+confirm a gain with `make bench ONLY=lockstep`. It needs Linux, valgrind and cc.
 """
 
 import argparse

@@ -10,7 +10,11 @@ import subprocess
 from collections import Counter, defaultdict
 
 ROLES = ("leader", "follower", "producer", "consumer")
-"""The first nodes stand for these."""
+BLOCKS = 3
+"""A workload is counted in so many blocks of rounds. The cheapest is reported, since it has the least of the
+heartbeats and other periodic work."""
+ROOTS = BLOCKS * len(ROLES)
+"""The first nodes stand for the roles in each block."""
 PROFILE_NODES = 8192
 COMMAND = (
     *("valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--instr-atstart=no", "--collect-systime=yes"),
@@ -41,7 +45,7 @@ static void *evaluate(void *thread, void **frame, int throws) {
     /* Python 3.11 has no function for this. */
     void *code = PyUnstable_InterpreterFrame_GetCode ? PyUnstable_InterpreterFrame_GetCode(frame) : frame[4];
     int node = ((unsigned long) code / 16 + 97 * current) % NODES, tries = 0;
-    while (node < ROLES || (codes[node] && (codes[node] != code || parents[node] != current))) {
+    while (node < ROOTS || (codes[node] && (codes[node] != code || parents[node] != current))) {
         if (++tries > NODES) __builtin_abort();
         node = (node + 1) % NODES;
     }
@@ -49,7 +53,7 @@ static void *evaluate(void *thread, void **frame, int throws) {
     CALLGRIND_TOGGLE_COLLECT;
     return enter(node, (Work) _PyEval_EvalFrameDefault, thread, frame, throws);
 }
-void *call(int role, void *function) { return enter(role, (Work) PyObject_CallNoArgs, function, 0, 0); }
+void *call(int root, void *function) { return enter(root, (Work) PyObject_CallNoArgs, function, 0, 0); }
 void see_functions(void) { _PyInterpreterState_SetEvalFrameFunc(PyInterpreterState_Get(), evaluate); }
 void begin(void) { CALLGRIND_START_INSTRUMENTATION; CALLGRIND_ZERO_STATS; }
 void end(void) { CALLGRIND_DUMP_STATS; }
@@ -58,7 +62,7 @@ void rest(void) { CALLGRIND_STOP_INSTRUMENTATION; }
 
 
 def build_library(path, *, profiles):
-    nodes = range(PROFILE_NODES if profiles else len(ROLES))
+    nodes = range(PROFILE_NODES if profiles else ROOTS)
     source = LIBRARY.replace("DEFINITIONS", " ".join(f"NODE({each})" for each in nodes))
     source = source.replace("NAMES", ",".join(f"node_{each}" for each in nodes))
     command = [
@@ -68,7 +72,7 @@ def build_library(path, *, profiles):
         "-shared",
         "-fPIC",
         f"-DNODES={len(nodes)}",
-        f"-DROLES={len(ROLES)}",
+        f"-DROOTS={ROOTS}",
     ]
     subprocess.run([*command, "-x", "c", "-", "-o", path], input=source.encode(), check=True)
 
@@ -76,13 +80,13 @@ def build_library(path, *, profiles):
 class Meter:
     """Counts in a process that runs under Callgrind.
 
-    `call(role, function)` charges a call to the role with this index. `end()` writes the counts since
+    `call(root, function)` charges a call to one of the first nodes. `end()` writes the counts since
     `begin()` to Callgrind's next file. After `rest()`, the process runs faster until the next `begin()`.
     """
 
     def __init__(self, path, *, profiles):
         self._library = library = ctypes.PyDLL(str(path))
-        self._nodes = PROFILE_NODES if profiles else len(ROLES)
+        self._nodes = PROFILE_NODES if profiles else ROOTS
         library.call.argtypes, library.call.restype = (ctypes.c_int, ctypes.py_object), ctypes.py_object
         self.call, self.begin, self.end, self.rest = library.call, library.begin, library.end, library.rest
         if profiles:
@@ -99,25 +103,37 @@ class Meter:
         ]
 
 
+def root_of(block, role):
+    return block * len(ROLES) + ROLES.index(role)
+
+
 def read_counts(path, functions):
-    """Return the counts in a file of Callgrind's, keyed by role, unit and function (or "" for all)."""
+    """Return the counts of each role's cheapest block, keyed by role, unit and function (or "" for all)."""
+    roots, counts = _read_roots(path, functions), Counter()
+    for role in ROLES:
+        blocks = [roots[root_of(block, role)] for block in range(BLOCKS)]
+        cheapest = min(blocks, key=lambda each: each["instructions", ""])
+        counts.update({(role, *key): count for key, count in cheapest.items()})
+    return counts
+
+
+def _read_roots(path, functions):
     parents = {node: parent for node, parent, _ in functions}
     names = {node: name for node, _, name in functions}
-    counts = Counter()
+    roots = defaultdict(Counter)
     for node, (instructions, system_calls, calls) in _read_nodes(path).items():
         root = node
-        while root >= len(ROLES):
+        while root >= ROOTS:
             root = parents[root]
-        role = ROLES[root]
+        counts = roots[root]
         if node == root:
-            counts[role, "instructions", ""] += instructions
-            counts[role, "system calls", ""] += system_calls
+            counts.update({("instructions", ""): instructions, ("system calls", ""): system_calls})
             continue
         for unit, count in (("own", instructions), ("all", instructions), ("calls", calls)):
-            counts[role, unit, names[node]] += count
+            counts[unit, names[node]] += count
         if parents[node] != root:
-            counts[role, "own", names[parents[node]]] -= instructions
-    return counts
+            counts["own", names[parents[node]]] -= instructions
+    return roots
 
 
 def _read_nodes(path):

@@ -22,13 +22,13 @@ def spawn(owner, work):
 class Loop(asyncio.BaseEventLoop):
     """An event loop in virtual time.
 
-    While it has a `meter`, each callback is charged to the role that `roles` gives for its owner. `messages`
+    While it has a `meter`, each callback is charged to the node that `roots` gives for its owner. `messages`
     counts each owner's reads and writes of sockets.
     """
 
     def __init__(self):
         super().__init__()
-        self.now, self.meter, self.roles, self.messages = 0.0, None, {}, Counter()
+        self.now, self.meter, self.roots, self.messages = 0.0, None, {}, Counter()
         self._timers, self._order, self._servers = [], itertools.count(), {}
 
     def time(self):
@@ -55,11 +55,11 @@ class Loop(asyncio.BaseEventLoop):
             handle = self._ready.popleft()
             if handle._cancelled:
                 continue
-            role = self.roles.get(handle._context.get(OWNER))
-            if self.meter is None or role is None:
+            root = self.roots.get(handle._context.get(OWNER))
+            if self.meter is None or root is None:
                 handle._run()
             else:
-                self.meter.call(role, handle._run)
+                self.meter.call(root, handle._run)
 
     async def create_server(self, protocol_factory, *, sock, **_):
         self._servers[sock.port] = protocol_factory, contextvars.copy_context()

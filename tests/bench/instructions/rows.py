@@ -3,8 +3,8 @@
 from collections import Counter
 from typing import NamedTuple
 
-ROUNDS = 8
-"""How many rounds of each workload are counted."""
+ROUNDS = 4
+"""The rounds in a block. They last as long as a watermark lingers, so each block sends the same messages."""
 MANY = 16
 JOBS = 100
 
@@ -13,8 +13,8 @@ BROKERS = {"leader": 1, "follower": 1}
 PARTS = {"leader": {"leader": 1}, "follower": {"follower": 0.5}}
 SDK = {"producer": {"producer": 1}, "consumer": {"consumer": 1}}
 _BATCH = {"many": 1 / (MANY - 1), "one": -1 / (MANY - 1)}
-_ROUND = {"many": -1 / (MANY - 1), "one": MANY / (MANY - 1), "idle": -1}
-_JOB = {"jobs": 1 / JOBS, "idle": -1 / JOBS}
+_ROUND = {"many": -1 / (MANY - 1), "one": MANY / (MANY - 1)}
+_JOB = {"jobs": 1 / JOBS}
 
 
 class Row(NamedTuple):
@@ -35,17 +35,17 @@ class Row(NamedTuple):
 
 
 ROWS = {
-    "Kafka Produce, broker": Row("kafka", {"produce": 1, "idle": -1}, PARTS["leader"]),
+    "Kafka Produce, broker": Row("kafka", {"produce": 1}, PARTS["leader"]),
     "Kafka Fetch, broker": Row("kafka", {"produce and fetch": 1, "produce": -1}, PARTS["leader"]),
     **{
         f"{name}, {who}": Row("records", workloads, roles)
         for name, workloads in (("batch", _BATCH), ("round", _ROUND))
         for who, roles in ({"brokers": BROKERS} | PARTS | SDK).items()
     },
-    "offset commit, brokers": Row("commits", {"commit": 1, "idle": -1}, BROKERS),
-    "offset commit, consumer": Row("commits", {"commit": 1, "idle": -1}, SDK["consumer"]),
-    "transaction, brokers": Row("transactions", {"transaction": 1, "idle": -1}, BROKERS),
-    "transaction, producer": Row("transactions", {"transaction": 1, "idle": -1}, SDK["producer"]),
+    "offset commit, brokers": Row("commits", {"commit": 1}, BROKERS),
+    "offset commit, consumer": Row("commits", {"commit": 1}, SDK["consumer"]),
+    "transaction, brokers": Row("transactions", {"transaction": 1}, BROKERS),
+    "transaction, producer": Row("transactions", {"transaction": 1}, SDK["producer"]),
     "job, brokers": Row("jobs", _JOB, BROKERS),
     "job, worker": Row("jobs", _JOB, SDK["consumer"]),
 }

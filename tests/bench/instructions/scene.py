@@ -11,10 +11,9 @@ import logging
 import os
 import sys
 from collections import Counter
-from functools import partial
 
 from tests.bench.instructions import workloads
-from tests.bench.instructions.callgrind import ROLES, Meter
+from tests.bench.instructions.callgrind import BLOCKS, Meter, root_of
 from tests.bench.instructions.cluster import Cluster, fail
 from tests.bench.instructions.machine import Loop
 from tests.bench.instructions.rows import MANY, ROUNDS
@@ -27,7 +26,7 @@ OWNERS = {"broker-1": "leader", "broker-2": "follower", "broker-3": "follower"}
 OWNERS |= {"producer": "producer", "consumer": "consumer"}
 
 
-async def run_rounds(one_round, rounds=ROUNDS):
+async def run_rounds(one_round, rounds):
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     for number in range(1, rounds + 1):
@@ -36,19 +35,21 @@ async def run_rounds(one_round, rounds=ROUNDS):
 
 
 async def measure(meter, one_round):
-    """Count ROUNDS rounds in a steady state, and return each role's calls on sockets."""
+    """Count BLOCKS blocks in a steady state, and return each role's calls on sockets in one."""
     loop, messages = asyncio.get_running_loop(), Counter()
-    await asyncio.sleep(1 - loop.time() % 1)  # so that every workload meets the same periodic work
-    await run_rounds(one_round, MANY)  # A log's first write after a pause has further checks.
+    await asyncio.sleep(1 - loop.time() % 1)  # so that the work that is due every second is done
+    await run_rounds(one_round, MANY)  # A log's first write after that has further checks.
     loop.messages.clear()
     meter.begin()
     loop.meter = meter
-    await run_rounds(one_round)
+    for block in range(BLOCKS):
+        loop.roots = {owner: root_of(block, role) for owner, role in OWNERS.items()}
+        await run_rounds(one_round, ROUNDS)
     loop.meter = None
     meter.end()
     meter.rest()
     for owner, role in OWNERS.items():
-        messages[role] += loop.messages[owner]
+        messages[role] += loop.messages[owner] / BLOCKS
     return messages
 
 
@@ -58,7 +59,7 @@ async def scene(folder, meter, groups):
     for group in groups:
         rounds = await getattr(workloads, group)(cluster)
         await run_rounds(list(rounds.values())[-1], WARM_UP_ROUNDS)
-        for name, one_round in (rounds | {"idle": partial(asyncio.sleep, 0)}).items():
+        for name, one_round in rounds.items():
             files.append((group, name, await measure(meter, one_round)))
     print(json.dumps([meter.functions(), files]), flush=True)
 
@@ -67,7 +68,6 @@ def main(folder, library, profiles, *groups):
     gc.disable()
     logging.disable(logging.WARNING)
     loop = Loop()
-    loop.roles = {owner: ROLES.index(role) for owner, role in OWNERS.items()}
     loop.set_exception_handler(lambda _, context: fail(context.get("exception") or OSError(context)))
     loop.call_later(600, fail, TimeoutError("the cluster is stuck"))
     try:
