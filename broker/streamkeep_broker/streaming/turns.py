@@ -28,7 +28,9 @@ SHORT_TURN_S = 0.00025
 """The turn of bulk work that gives way."""
 PAUSE_ITERATIONS = 5
 PAUSE_S = 0.001
-"""Giving way ends after PAUSE_ITERATIONS, or with the iteration in which it has lasted this long."""
+PAUSE_TURNS = 2
+"""Giving way ends after PAUSE_ITERATIONS, or with the iteration in which it has lasted both PAUSE_S and this
+many times the turn before it. On a slow machine, one step outlasts the turn, and one iteration PAUSE_S."""
 SMALL_BYTES = 4 * KIB
 """A write is small if its records take less than this."""
 REMEMBERED_S = 1.0
@@ -114,7 +116,7 @@ class Turn:
         if outer._used_s >= outer._length_s and not outer.is_paused:
             await outer._pause(1)
         if gives_way and self._must_give_way():
-            await self._pause(PAUSE_ITERATIONS)
+            await self._give_way()
         elif outer is not self and self._used_s >= self._length_s and self._may_pause():
             await self._pause(1)
         if took_s >= LONG_S:
@@ -123,7 +125,10 @@ class Turn:
     async def give_way(self) -> None:
         """End the turn early if small writes are arriving."""
         if self._must_give_way():
-            await self._pause(PAUSE_ITERATIONS)
+            await self._give_way()
+
+    async def _give_way(self) -> None:
+        await self._pause(PAUSE_ITERATIONS, max(PAUSE_S, min(PAUSE_TURNS * self._used_s, TURN_S)))
 
     def _must_give_way(self) -> bool:
         return self._used_s >= SHORT_TURN_S and self._may_pause() and self._turns.has_small_writes
@@ -131,17 +136,17 @@ class Turn:
     def _may_pause(self) -> bool:
         return self._used_s >= self._earned_s and not self.is_paused
 
-    async def _pause(self, iterations: int) -> None:
+    async def _pause(self, iterations: int, limit_s: float = PAUSE_S) -> None:
         began_s, paused_s = self._clock.monotonic(), 0.0
         self.is_paused = True
         self._resumed.clear()
         try:
             for _ in range(iterations):
                 await asyncio.sleep(0)
-                if (paused_s := self._clock.monotonic() - began_s) >= PAUSE_S:
+                if (paused_s := self._clock.monotonic() - began_s) >= limit_s:
                     break
         finally:
             # A long pause earns a long turn, so that other work cannot starve this kind.
-            self.is_paused, self._used_s, self._earned_s = False, 0.0, min(paused_s - PAUSE_S, TURN_S)
+            self.is_paused, self._used_s, self._earned_s = False, 0.0, min(paused_s - limit_s, TURN_S)
             self._resumed.set()
         await asyncio.sleep(0)  # The tasks that were waiting go first.

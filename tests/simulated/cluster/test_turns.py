@@ -96,6 +96,23 @@ def test_a_queue_of_bulk_producers_counts_as_overload_and_leaves_mirrors_their_s
     run_load(story)
 
 
+@pytest.mark.parametrize("slowness", [1, 4])
+def test_a_small_write_gets_its_passes_on_a_slow_machine_too(slowness):
+    async def story(load):
+        def step():
+            load.clock.now_s += slowness * 2 * rules.SHORT_TURN_S
+
+        load.turns.wrote(100)
+        load.tasks.append(asyncio.ensure_future(load.turns.reads.run(step, gives_way=True)))
+        await asyncio.sleep(0)
+        for _ in range(rules.PAUSE_ITERATIONS):
+            assert load.turns.reads.is_paused
+            load.clock.now_s += slowness * 0.9 * rules.PAUSE_S / rules.PAUSE_ITERATIONS
+            await asyncio.sleep(0)
+
+    run_load(story)
+
+
 def test_a_client_that_leaves_during_its_pause_holds_up_no_other():
     async def story(load):
         load.turns.wrote(100)
