@@ -51,7 +51,9 @@ def parse_arguments():
     parser.add_argument("--roles", type=some_of(ROLES), help="standby, active or both; Kafka gets the first")
     parser.add_argument("--clients", type=some_of(Streamkeep.CLIENTS), help="sdk, librdkafka, java")
     parser.add_argument("--peer", choices=["kafka"], help="run the faults against Kafka instead")
-    parser.add_argument("--keep", action="store_true", help="keep the logs even if the trial passes or is interrupted")
+    parser.add_argument(
+        "--keep", action="store_true", help="keep the logs even if the trial passes or is interrupted"
+    )
     return parser.parse_args()
 
 
