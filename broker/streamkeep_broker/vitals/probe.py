@@ -75,10 +75,10 @@ class Probe:
         return max(0.0, self._was_late_s - FORGIVING * (self._clock.monotonic() - self.answered_at))
 
     def forgive(self) -> None:
-        """Forget all lateness so far."""
+        """Forget all lateness so far, and allow for opening a connection."""
         self._was_late_s = 0.0
         if self._asked_at is not None:
-            self._asked_at = self._clock.monotonic()
+            self._asked_at = self._clock.monotonic() + OPEN_S
 
     def renew(self) -> None:
         """Probe now, and again on a new connection, unless an answer is awaited already."""

@@ -66,7 +66,7 @@ def doubts(patients: Patients, found: Findings) -> list[Doubt]:
             result.append(
                 Doubt(kind=DOUBTFUL_DISK, broker_ids=[broker_id], text=describe_disk(broker_id, disk))
             )
-    links_of_all = (link for each in patients.values() for link in each.vitals.links)
+    links_of_all = (link for each in patients.values() if each.mark is None for link in each.vitals.links)
     for broker_id in sorted(
         {each.broker_id for each in links_of_all if each.record_port_closed} & set(patients)
     ):

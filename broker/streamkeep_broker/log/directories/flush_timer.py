@@ -65,8 +65,10 @@ class FlushTimer:
         self.abandon()
         now_s = self._loop.time()
         took_s = now_s - self._began_at
-        if took_s >= self._longest_s or now_s >= self._longest_until:
-            self._longest_s, self._longest_until = took_s, now_s + min(3 * took_s, REMEMBERED_S)
+        until_s = now_s + min(3 * took_s, REMEMBERED_S)
+        # Also if it is remembered for longer, or the estimate would fall to 0 in a series of slow flushes.
+        if took_s >= self._longest_s or until_s >= self._longest_until:
+            self._longest_s, self._longest_until = took_s, until_s
         self._observer.flush_took(took_s)
         if self._is_late:
             self._is_late = False
