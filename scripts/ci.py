@@ -51,6 +51,7 @@ STEPS = (
         is_extra=True,
     ),
     Step("publishing", "make site dist workflows", ("install", "check"), is_background=True),
+    Step("instructions", "make bench ONLY=instructions CHECK=1", ("install", "check"), is_background=True),
     # A test in the background can be kept waiting for minutes.
     Step(
         "simulations",

@@ -27,6 +27,8 @@ jobs:
       - run: make check
       - run: make test-all
       - run: make released-tests ONLY=quick
+      - if: matrix.python == '3.11'
+        run: sudo apt-get -qq update && sudo apt-get -qqy install valgrind && make bench ONLY=instructions CHECK=1
       - run: make site
 
   servers:
