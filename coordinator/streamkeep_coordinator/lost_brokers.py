@@ -54,7 +54,7 @@ class LostBrokers:
     ) -> None:
         self._controller, self._clock, self._replacing = controller, clock, replacing
         self._absent: dict[int, tuple[float, BrokerImage]] = {}
-        """Since when each fenced broker that has replicas has been unchanged, and what it was then."""
+        """Since when each fenced broker has been unchanged, and what it was then."""
         self._obstacles: Mapping[int, Counter[Obstacle]] = {}
         self._next_batch_s = 0.0
         self._tasks = BackgroundTasks("replacing lost brokers", on_failure)
@@ -74,10 +74,11 @@ class LostBrokers:
     def doubts(self) -> list[Doubt]:
         """What happens to the replicas of each broker that has been fenced for some time."""
         wait_s = min(REPORT_AFTER_S, self._replacing.after_s) if self._replacing else REPORT_AFTER_S
+        image = self._controller.image
         return [
             Doubt(kind=ABSENT_BROKER, broker_ids=[each], text=self._prospect(each))
             for each in self._absent_for(wait_s)
-            if not self._controller.image.is_live(each)
+            if not image.is_live(each) and (self._replacing or each in image.replica_counts)
         ]
 
     def _prospect(self, broker_id: int) -> str:
@@ -87,13 +88,17 @@ class LostBrokers:
                 f"decommission {broker_id}`. With the setting replace_broker_after_ms, the coordinators "
                 "rebuild them by themselves"
             )
+        if not (left := self._controller.image.replica_counts.get(broker_id)):
+            return (
+                "has no replicas left (replace_broker_after_ms); if it is gone for good, run "
+                f"`streamctl broker decommission {broker_id}`"
+            )
         left_s = self._absent[broker_id][0] + self._replacing.after_s - self._clock.monotonic()
         if left_s > 0:
             return f"its replicas will be rebuilt elsewhere in {left_s:.0f} s (replace_broker_after_ms)"
         if obstacles := self._obstacles.get(broker_id):
             reasons = "; ".join(f"for {count}, {each.value}" for each, count in obstacles.items())
             return f"its replicas cannot be rebuilt elsewhere yet (replace_broker_after_ms): {reasons}"
-        left = self._controller.image.replica_counts.get(broker_id, 0)
         return f"its replicas are being rebuilt elsewhere (replace_broker_after_ms); {left} to go"
 
     def _absent_for(self, seconds: float) -> list[int]:
@@ -108,19 +113,19 @@ class LostBrokers:
             self._note_absences(image)
             if self._replacing is None or image.feature_level < SET_ASIDE_FEATURE_LEVEL:
                 continue
-            lost = self._absent_for(self._replacing.after_s)
+            lost = [
+                each for each in self._absent_for(self._replacing.after_s) if each in image.replica_counts
+            ]
             if lost and self._clock.monotonic() >= self._next_batch_s and not is_copying(image, lost):
                 await self._begin_batch(self._replacing)
 
     def _note_absences(self, image: ClusterImage) -> None:
         # A broker that has returned and left between two polls is another object in the image.
         self._absent = {
-            number: since
-            for number, since in self._absent.items()
-            if image.brokers.get(number) is since[1] and number in image.replica_counts
+            number: since for number, since in self._absent.items() if image.brokers.get(number) is since[1]
         }
         for number, broker in image.brokers.items():
-            if broker.fenced and number in image.replica_counts:
+            if broker.fenced:
                 self._absent.setdefault(number, (self._clock.monotonic(), broker))
 
     async def _begin_batch(self, replacing: Replacing) -> None:

@@ -114,6 +114,7 @@ def test_a_lost_brokers_replicas_are_rebuilt_after_the_time_and_not_before(seed)
             await cluster.sleep(AFTER_S)
             assert await cluster.held_by(4) == held > 0
             await cluster.until_whole(without=[4])
+            assert "no replicas left" in (await cluster.prospects())[4]
             await cluster.admin.remove_broker(4)
 
     run_simulation(seed, story)
