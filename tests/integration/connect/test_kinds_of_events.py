@@ -7,6 +7,10 @@ import pytest
 
 from streamkeep import Producer
 from streamkeep.connect import Refused, testing
+from streamkeep.connect.records import Origin
+from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.settings.layouts import Seen, likely_renames, possible_renames
+from streamkeep.connect.settings.transforms import Mask
 from streamkeep.connect.tasks import field_watch
 from streamkeep.serializers.registry.json_writer import JsonWriter
 from tests.integration.connect.test_schemas import json_rows, registry
@@ -98,3 +102,21 @@ async def test_keep_publishes_no_renamed_column_and_stops_for_none(deliver, kind
     await deliver(kind, "created", "Created", "email", transform)
     rows = await deliver(kind, "created", "Created", "Email", transform)
     assert rows == [{"id": "7", "at": "monday"}] * 2
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_listed_field_that_vanishes_gets_a_notice(deliver, caplog, kind):
+    keep = {"type": "keep", "fields": ["id", "name"]}
+    await deliver(kind, "created", "Created", "name", keep)
+    await deliver(kind, "deleted", "Deleted", "reason", keep)
+    assert "no longer have" not in caplog.text
+    await deliver(kind, "created", "Created", "full_name", keep)
+    assert "no longer have the column 'name'" in caplog.text
+
+
+def test_what_only_the_names_of_schemas_let_pass_gets_a_notice():
+    rules = FieldRules([Mask(frozenset({"email", "phone"}))])
+    first = Seen(dict.fromkeys(["id", "at", "email"], ""), Origin(("v1",), "v1.User"))
+    second = Seen(dict.fromkeys(["id", "at", "email_address", "phone"], ""), Origin(("v2",), "v2.User"))
+    assert list(likely_renames(rules, [first], second)) == []
+    assert possible_renames(rules, [first], second) == {"email": ["email_address"]}

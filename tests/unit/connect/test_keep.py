@@ -30,10 +30,12 @@ def test_an_alias_does_not_publish_a_field():
     assert KEEP(DecodedRecord("t", b'{"ssn":"x"}', value_changes=changes)).value == b"{}"
 
 
-def test_the_record_of_a_union_is_filtered_inside_its_wrapper():
-    value = b'{"shop.Sale":{"id":1,"ssn":"x"}}'
-    kept = KEEP(DecodedRecord("t", value, value_changes=FieldChanges(wrapper="shop.Sale")))
-    assert json.loads(kept.value) == {"shop.Sale": {"id": 1}}
+@pytest.mark.parametrize("branch", ["shop.Sale", "price"])
+def test_the_record_of_a_union_is_filtered_inside_its_wrapper(branch):
+    value = json.dumps({branch: {"id": 1, "ssn": "x"}}).encode()
+    types = [("streamkeep.types", f"{branch}=struct<id=integer,ssn=text>".encode())]
+    kept = KEEP(DecodedRecord("t", value, headers=types, value_changes=FieldChanges(wrapper=branch)))
+    assert (json.loads(kept.value), kept.headers) == ({branch: {"id": 1}}, [])
 
 
 def test_an_empty_list_is_refused():

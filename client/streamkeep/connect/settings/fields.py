@@ -31,6 +31,7 @@ class FieldRules:
             *(it.unrelated for it in transforms if isinstance(it, Mask | Drop))
         )
         self._has_keep = any(isinstance(each, Keep) for each in transforms)
+        self.kept = set(filter(self.exposes, self.named)) if self._has_keep else set()
 
     def is_harmless(self, name: str) -> bool:
         """Return whether the user has decided about this input field. `keep` decides about every field."""

@@ -49,9 +49,17 @@ def likely_renames(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> Ite
 
 def possible_renames(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> dict[str, list[str]]:
     """Return the new columns for each absent hidden one, which nothing else links to them."""
-    # Other kinds of records may be the predecessors of this one, or may have its new columns too.
-    among_all = _unlinked(rules, [each.layout for each in seen], latest.layout)
-    return among_all | _unlinked(rules, _related(seen, latest), latest.layout)
+    # Records of another name may still be the predecessors of these, or may have their new columns too.
+    found = _unlinked(rules, [each.layout for each in seen], latest.layout)
+    found |= _unlinked(rules, _related(seen, latest), latest.layout)
+    for old, new in likely_renames(rules, seen, Seen(latest.layout)):
+        found.setdefault(old, [new])
+    return found
+
+
+def missing_kept(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> set[str]:
+    """Return the columns that `keep` has published from earlier layouts, and that the latest lacks."""
+    return {name for each in _related(seen, latest) for name in rules.kept & (each.keys() - latest.layout)}
 
 
 def _unlinked(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:

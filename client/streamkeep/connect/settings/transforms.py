@@ -65,7 +65,8 @@ class _RowTransform(ABC):
             row = _ROW.decode(value)
         except msgspec.DecodeError as error:
             raise Rejected(f"the value is not a JSON object: {error}") from None
-        if wrapper and wrapper not in self.fields and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
+        is_named = self.edits_wrapper and wrapper in self.fields
+        if wrapper and not is_named and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
             row[wrapper] = Raw(self._edited(inner, aliases))
             if not self.edits_wrapper:
                 return msgspec.json.encode({wrapper: row[wrapper]})
@@ -128,6 +129,11 @@ class Keep(_RowTransform):
     def __post_init__(self) -> None:
         if not self.fields:
             raise ValueError("keep: `fields` must name at least one field")
+
+    def __call__(self, record: Record) -> Record:
+        if isinstance(record, DecodedRecord) and record.value_changes.wrapper:  # Its types name every field.
+            record.headers = [each for each in record.headers if each[0] != TYPES_HEADER]
+        return super().__call__(record)
 
     def _named_aliases(self, _changes: FieldChanges) -> dict[str, str]:
         return {}

@@ -13,7 +13,13 @@ from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import Columns, DecodedRecord, Origin, Record
 from streamkeep.connect.settings.fields import Escape, FieldRules
-from streamkeep.connect.settings.layouts import Seen, likely_renames, possible_renames, remembered
+from streamkeep.connect.settings.layouts import (
+    Seen,
+    likely_renames,
+    missing_kept,
+    possible_renames,
+    remembered,
+)
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
 from streamkeep.datatypes.values import decode_object
@@ -99,6 +105,7 @@ class FieldWatch:
             else:
                 _refuse(each, likely_renames(self._rules, earlier, latest))
                 await self._report_possible_renames(each, earlier)
+            await self._report_missing(each, [*earlier, Seen(known["types"])] if each.table else earlier)
             stored[key] = {
                 "types": types,
                 "matched": sorted(self._rules.named & {*known["matched"], *types, *each.aliases}),
@@ -118,6 +125,16 @@ class FieldWatch:
                     f"some records of {columns.topic} lack the masked or dropped column {old!r}. If it was "
                     f"renamed, add its name to the transform's `fields`. New, visible columns: {new}",
                 )
+
+    async def _report_missing(self, columns: Columns, earlier: Sequence[Seen]) -> None:
+        types = dict(columns.types)
+        renamed = (self._rules.kept & columns.aliases).difference(types)
+        for name in sorted(renamed | missing_kept(self._rules, earlier, Seen(types, columns.origin))):
+            await self._context.notices.post(
+                f"kept:{name}",
+                f"some records of {columns.topic} no longer have the column {name!r}, which `keep` lists. "
+                "If it was renamed, it is not published until `fields` has its new name",
+            )
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
         found = {name for each in stored.values() for name in (*each["types"], *each["matched"])}

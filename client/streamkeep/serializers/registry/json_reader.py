@@ -93,9 +93,7 @@ class JsonReader(RegistrySerializer):
     def _learn_origin(self, schema_id: int, schema: Schema) -> None:
         try:
             subjects = tuple(sorted({each.subject for each in self._client.places(schema_id, deleted=True)}))
-        except SchemaRegistryUnavailableError:
-            raise
-        except SchemaRegistryError as error:
+        except SchemaRegistryError as error:  # A JSON Schema can be read without them.
             log.info("the subjects of schema %d are not known: %s", schema_id, error.message)
             return
         if sum(map(len, subjects)) > _MAX_NAME:

@@ -216,3 +216,8 @@ def test_a_smaller_default_decimal_can_be_multiplied_as_it_is_and_is_never_round
 def test_a_default_decimal_that_is_no_decimal_with_a_size_is_refused(tmp_path, text):
     with pytest.raises(ValueError, match="default_decimal"):
         Lake(tmp_path, default_decimal=text).start()
+
+
+def test_a_default_decimal_that_would_have_no_effect_is_refused(tmp_path):
+    with pytest.raises(ValueError, match='types = "full"'):
+        Lake(tmp_path, default_decimal="decimal(29,9)", types="basic").start()
