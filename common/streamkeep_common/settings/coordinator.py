@@ -132,7 +132,7 @@ COORDINATOR_SETTINGS = SettingsTable(
         (
             "replace_broker_rate_bytes",
             size(1 << 10, 1 << 40),
-            "64MiB",
+            str(64 << 20),
             "The bytes per second at which a lost broker's replicas are rebuilt, all together.",
         ),
         (
