@@ -61,7 +61,7 @@ STEPS = (
     ),
     Step("slow", f"{PYTEST} -n auto --suite slow", ("quick",)),
     Step("released", "make released-tests ONLY=quick", ("slow",)),
-    Step("kafka-tools", "make kafka-tools", ("released",)),
+    Step("kafka-tools", "make kafka-tools", ("released",), is_extra=True),
     Step("postgres", "make test-postgres", ("kafka-tools",), is_extra=True),
     Step("bucket", "make test-bucket", ("postgres",), is_extra=True),
     Step("benchmarks", "make trial NAME=benchmarks", ("bucket",), is_extra=True),
