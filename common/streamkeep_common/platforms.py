@@ -173,3 +173,17 @@ def forbid_core_files() -> None:
     """Keep this process's memory from being written to a file if it crashes."""
     if sys.platform != "win32" and IS_UNIX:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+
+def signal_action_setter() -> Callable[[int, int | None], int | None] | None:
+    """Return a function that sets the system's action for a signal and returns the previous one, or None if
+    this Python has no `ctypes`. An action is an address, or None for the default.
+
+    Unlike `signal.signal`, it works in any thread, and leaves Python's own handler in place.
+    """
+    try:
+        import ctypes
+    except ImportError:
+        return None
+    signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
+    return signature(("PyOS_setsig", ctypes.pythonapi))  # part of the stable C API

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import sys
@@ -11,7 +10,7 @@ from collections.abc import Callable
 
 from streamkeep._program.stop_signals import has_run_handled, replace_default
 from streamkeep_common.forks import is_forked
-from streamkeep_common.platforms import IS_UNIX, at_fork, has_gevent_threads
+from streamkeep_common.platforms import IS_UNIX, at_fork, has_gevent_threads, signal_action_setter
 
 _LAST = -1_000
 """The priority that puts a finalizer after those of the application."""
@@ -92,10 +91,8 @@ class _Termination:
     def __init__(self, work: Callable[[], None], has_work: Callable[[], bool]) -> None:
         self._work = work
         self._has_work = has_work
-        # Any thread may open the next producer, but only the main one may call `signal.signal`. This function
-        # of Python's stable C API switches the action from any thread, and leaves Python's handler in place.
-        signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
-        self._set_action = signature(("PyOS_setsig", ctypes.pythonapi))
+        # Any thread may open the next producer, but only the main one may call `signal.signal`.
+        self._set_action = signal_action_setter()
         self._pythons_action: int | None = None
         self._reading, self._writing = os.pipe()
 
@@ -108,7 +105,7 @@ class _Termination:
         threading.Thread(target=self._wait, name="streamkeep-termination", daemon=True).start()
 
     def update(self) -> None:
-        if not self._is_installed():
+        if self._set_action is None or not self._is_installed():
             return
         if not self._has_work() and threading.current_thread() is threading.main_thread():
             self._pythons_action = self._set_action(signal.SIGTERM, None) or self._pythons_action
