@@ -21,10 +21,12 @@ BATCH_BYTES = 16 * 1024
 class Feed:
     """Sends 0, 1, 2, ... to the partitions in turn. Leaving the block waits until all are acknowledged.
 
-    `size_bytes` is the least size of a record.
+    `size_bytes` is the least size of a record. With `window`, at most that many await acknowledgement, so
+    that a slow cluster is not left with a backlog that it cannot clear in time.
     """
 
-    def __init__(self, bootstrap: str, *, partitions: int = 1, size_bytes: int = 0) -> None:
+    def __init__(self, bootstrap: str, *, partitions: int = 1, size_bytes: int = 0, window: int = 0) -> None:
+        self._window = window
         self._partitions = partitions
         self._size_bytes = size_bytes
         self._producer = Producer(bootstrap, linger_ms=0, batch_bytes=BATCH_BYTES)
@@ -69,6 +71,8 @@ class Feed:
             value = (b"%d" % number).ljust(self._size_bytes)
             delivery = await self._producer.send(TOPIC, value, partition=number % self._partitions)
             self._deliveries.append(delivery)
+            if 0 < self._window <= self.sent:
+                await self._deliveries[-self._window]
             await asyncio.sleep(PAUSE_S)
 
 

@@ -154,7 +154,7 @@ async def test_when_all_disks_are_full_retention_frees_them_and_writes_go_on(tmp
         await until(lambda: all((cluster.data_dir(each) / "journal").exists() for each in cluster.brokers))
         for broker in cluster.brokers:
             cluster.disk(broker).shrink(DISK_BYTES)
-        async with Feed(cluster.bootstrap, size_bytes=2_000) as feed:
+        async with Feed(cluster.bootstrap, size_bytes=2_000, window=100) as feed:
             for broker in cluster.brokers:
                 while (await admin.describe_log_dirs(broker))[0].free_bytes > LAST_BYTES:
                     await asyncio.sleep(0.05)

@@ -130,6 +130,7 @@ def test_the_end_of_a_session_spends_one_delivery_of_its_locked_records_only(end
         await asyncio.sleep(0.1)
         waiting.cancel()
         await (session.acknowledge({}, closes=True) if ending == "close" else session.client.close())
+        await asyncio.sleep(0.05)  # The next record must not overtake the end of the connection.
         await group.send(1)
         await asyncio.sleep(0.2)
         assert not (await group.admin.describe_queue(QUEUE)).members
