@@ -36,6 +36,8 @@ def test_only_the_right_to_change_a_queue_differs(tmp_path_factory):
         release = unpack(RELEASE, tmp_path_factory.mktemp("release"))
     except SystemExit as error:
         pytest.skip(str(error))
+    for name in ("authorization", "security"):  # The release has them directly in tests/.
+        (release / "tests/integration" / name).symlink_to(release / "tests" / name)
     for name in ("decisions.py", "random_rules.py"):
         shutil.copy(
             ROOT / "tests/integration/authorization" / name, release / "tests/integration/authorization"
