@@ -106,12 +106,12 @@ async def test_keep_publishes_no_renamed_column_and_stops_for_none(deliver, kind
 
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_listed_field_that_vanishes_gets_a_notice(deliver, caplog, kind):
-    keep = {"type": "keep", "fields": ["id", "name"]}
-    await deliver(kind, "created", "Created", "name", keep)
+    keep = {"type": "keep", "fields": ["id", "city"]}
+    await deliver(kind, "created", "Created", "city", keep)
     await deliver(kind, "deleted", "Deleted", "reason", keep)
     assert "no longer have" not in caplog.text
-    await deliver(kind, "created", "Created", "full_name", keep)
-    assert "no longer have the column 'name'" in caplog.text
+    await deliver(kind, "created", "Created", "town", keep)
+    assert "no longer have the column 'city'" in caplog.text
 
 
 def test_what_only_the_names_of_schemas_let_pass_gets_a_notice():
