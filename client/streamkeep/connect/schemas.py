@@ -148,7 +148,9 @@ class SchemaDecoder:
             self._strings[path] = kind
 
 
-def schema_decoder(sink: object, context: Context, hidden: Collection[str] = ()) -> SchemaDecoder | None:
+def schema_decoder(
+    sink: object, context: Context, hidden: Collection[str] = (), *, learns_origins: bool = False
+) -> SchemaDecoder | None:
     """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused.
 
     The names in `hidden` stay aliases of their fields through every later version of a schema.
@@ -171,6 +173,7 @@ def schema_decoder(sink: object, context: Context, hidden: Collection[str] = ())
         reader = JsonReader(
             sink.schema_registry,
             traced_names=hidden,
+            learns_origins=learns_origins,
             **access,
             timeout_ms=TIMEOUT_MS,
             plain_unions=sink.schema_registry_plain_unions,

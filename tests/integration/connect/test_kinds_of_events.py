@@ -108,6 +108,7 @@ async def test_keep_publishes_no_renamed_column_and_stops_for_none(deliver, kind
 async def test_a_listed_field_that_vanishes_gets_a_notice(deliver, caplog, kind):
     keep = {"type": "keep", "fields": ["id", "city"]}
     await deliver(kind, "created", "Created", "city", keep)
+    await deliver(kind, "deleted", "Deleted", "reason", keep)
     assert "no longer have" not in caplog.text
     await deliver(kind, "created", "Created", "town", keep)
     assert "no longer have the column 'city'" in caplog.text

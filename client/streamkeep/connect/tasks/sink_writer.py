@@ -45,8 +45,10 @@ class SinkWriter:
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
-        hidden = FieldRules(self._factory.transforms).hidden
-        self._decoder = self._decoder or schema_decoder(self.sink, self._progress.context, hidden)
+        rules = FieldRules(self._factory.transforms)
+        self._decoder = self._decoder or schema_decoder(
+            self.sink, self._progress.context, rules.hidden, learns_origins=bool(rules.hidden or rules.kept)
+        )
 
     async def aclose(self) -> None:
         await self._opened.aclose()

@@ -52,10 +52,13 @@ class JsonReader(RegistrySerializer):
     the field that has had it in any version of the subject.
     """
 
-    def __init__(self, url: str, *, traced_names: Collection[str] = (), **access: Any) -> None:
+    def __init__(
+        self, url: str, *, traced_names: Collection[str] = (), learns_origins: bool = False, **access: Any
+    ) -> None:
         super().__init__(url, **access)
         self._validators: dict[int, JsonFormat | AvroChecker] = {}
         self._traced_names = traced_names
+        self._learns_origins = learns_origins
         self._versions: dict[tuple[str, int], Any] = {}
         self._origins: dict[int, tuple[tuple[str, ...], Callable[[bytes], str]]] = {}
         """The subjects of each schema, and a function that returns the record name of a payload."""
@@ -77,7 +80,7 @@ class JsonReader(RegistrySerializer):
 
     def origin(self, data: bytes) -> tuple[tuple[str, ...], str]:
         """Return the subjects and the record name of data that it has decoded. Either is empty if it is not
-        known, as both are without `traced_names`.
+        known, as both are without `learns_origins`.
         """
         if (found := self._origins.get(_schema_id(data) or 0)) is None:
             return (), ""
@@ -86,7 +89,7 @@ class JsonReader(RegistrySerializer):
         return subjects, name if len(name) <= _MAX_NAME else ""
 
     def _reader_of(self, schema_id: int, schema: Schema) -> Reader:
-        if self._traced_names and schema_id not in self._origins:
+        if self._learns_origins and schema_id not in self._origins:
             self._learn_origin(schema_id, schema)
         return super()._reader_of(schema_id, schema)
 
