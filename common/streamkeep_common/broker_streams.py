@@ -58,6 +58,9 @@ R = TypeVar("R", bound=Message)
 Q_co = TypeVar("Q_co", bound=Message, covariant=True)
 R_contra = TypeVar("R_contra", bound=Message, contravariant=True)
 
+Pause = Callable[[], Awaitable[None]]
+"""Waits until a stream may receive again. It is not called if the stream ends first."""
+
 
 class StreamHandler(Protocol[Q_co, R_contra]):
     """Produces the requests of a stream and handles its responses."""
@@ -66,8 +69,8 @@ class StreamHandler(Protocol[Q_co, R_contra]):
         """Send messages until cancelled."""
         ...
 
-    def on_message(self, message: R_contra) -> Awaitable[None] | None:
-        """Handle one received message, as a `seams.receiving.Handler`."""
+    def on_message(self, message: R_contra) -> Pause | None:
+        """Handle one received message, possibly outside any task."""
         ...
 
     def on_silence(self) -> None:
@@ -125,9 +128,9 @@ def _take(handler: StreamHandler[Q, R], timeout: RunningTimeout, message: R) -> 
     return None if pause is None else _wait_out(pause, timeout)
 
 
-async def _wait_out(pause: Awaitable[None], timeout: RunningTimeout) -> None:
+async def _wait_out(pause: Pause, timeout: RunningTimeout) -> None:
     timeout.pause()
-    await pause
+    await pause()
     timeout.restart(SILENCE_S)
 
 

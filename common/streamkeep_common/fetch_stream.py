@@ -8,10 +8,10 @@ from __future__ import annotations
 import itertools
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Generic, TypeVar
 
-from streamkeep_common.broker_streams import STILL_SILENT_S, LeadershipChecks, Silence
+from streamkeep_common.broker_streams import STILL_SILENT_S, LeadershipChecks, Pause, Silence
 from streamkeep_common.errors import from_proto
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.clock import Clock
@@ -107,15 +107,15 @@ class FetchStream(SubscriptionStream[FetchRequest, FetchResponse, S], ABC):
     def on_fetched(self, subscriber: S, fetched: FetchedPartition) -> None:
         """Handle a subscription's data or watermarks, or the error or redirect that has ended it."""
 
-    def on_answered(self, _response: FetchResponse, /) -> Awaitable[None] | None:
-        """Called after each response. The stream awaits the result, if any, before it receives more."""
+    def on_answered(self, _response: FetchResponse, /) -> Pause | None:
+        """Called after each response. The stream takes the pause, if any, before it receives more."""
         return None
 
     def grant(self, number: int, size_bytes: int) -> None:
         """Allow the broker to send `size_bytes` more for a subscription."""
         self.request().credit.add(subscription=number, bytes=size_bytes)
 
-    def on_message(self, message: FetchResponse) -> Awaitable[None] | None:
+    def on_message(self, message: FetchResponse) -> Pause | None:
         pause_s = message.next_heartbeat_ms / 1_000
         self.silence.end()
         self._quiet_until_s = pause_s and self._clock.monotonic() + pause_s + STILL_SILENT_S

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from streamkeep._cluster.client import Client
 from streamkeep.mirror.logs.frames import Chunk, chunks_of
 from streamkeep.mirror.logs.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.broker_streams import Pause
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto
 from streamkeep_common.fetch_stream import FetchStream
 from streamkeep_common.limits import KIB, MIB
@@ -92,8 +93,8 @@ class FrameFetcher:
         """End all fetches. The client stays open."""
         await self._pool.close()
 
-    def _pause(self) -> Awaitable[None] | None:
-        return self._wait() if self.held_bytes >= self._budget_bytes else None
+    def _pause(self) -> Pause | None:
+        return self._wait if self.held_bytes >= self._budget_bytes else None
 
     async def _wait(self) -> None:
         while self.held_bytes >= self._budget_bytes:
@@ -102,9 +103,7 @@ class FrameFetcher:
 
 
 class _Stream(FetchStream["FrameReader"]):
-    def __init__(
-        self, address: str, pool: StreamPool[_Stream], pause: Callable[[], Awaitable[None] | None]
-    ) -> None:
+    def __init__(self, address: str, pool: StreamPool[_Stream], pause: Callable[[], Pause | None]) -> None:
         super().__init__(address, pool.client.clock, pool.check_leaders, dead_s=DEAD_S)
         self._client, self._pause = pool.client, pause
 
@@ -115,7 +114,7 @@ class _Stream(FetchStream["FrameReader"]):
             reader.fail(error)
             self._client.metadata.refresh_soon()
 
-    def on_answered(self, _response: FetchResponse, /) -> Awaitable[None] | None:
+    def on_answered(self, _response: FetchResponse, /) -> Pause | None:
         return self._pause()
 
 

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import warnings
+from unittest.mock import Mock
 
 import pytest
 
+from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep_common.broker_streams import exchange
 from streamkeep_common.errors import InvalidRequestError, UnavailableError
 from streamkeep_common.seams.network import ClientStream, RpcError, Status
@@ -54,3 +57,17 @@ async def test_a_stream_that_breaks_however_it_is_reported_is_worth_opening_agai
 async def test_a_request_that_the_broker_refuses_is_not_repeated() -> None:
     error = await exchange(EndingStream(Status.INVALID_ARGUMENT), Silent())
     assert isinstance(error, InvalidRequestError) and not error.retriable
+
+
+async def test_a_stream_that_ends_just_as_its_reader_pauses_leaves_no_coroutine_unawaited() -> None:
+    class Interrupted(EndingStream):
+        async def receive_each(self, handle) -> None:
+            handle(FetchResponse()).close()
+
+    fetcher = FrameFetcher(Mock(), budget_bytes=0)
+    reader = Silent()
+    reader.on_message = lambda _message: fetcher._pause()
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        await exchange(Interrupted(None), reader)
+    assert not caught
