@@ -2,8 +2,8 @@
 
 The fleet workload runs at the sustainable rate, then at five times that rate, and then at the sustainable
 rate again. Meanwhile one process burns a core and another writes 100 MB/s to the same disk. The trial fails
-if a broker is fenced, a leader changes, a record fails, a broker's memory grows without bound, or latency is
-not back to normal 10 s after the backlog is gone.
+if a broker is fenced or set aside, a leader changes, a record fails, a broker's memory grows without bound,
+or latency is not back to normal 10 s after the backlog is gone.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from streamkeep.blocking import Admin
 from tests.bench.__main__ import WORK
 from tests.bench.fleet import WARM_S, run_phases
 from tests.bench.peers.streamkeep import Streamkeep
+from tests.support.processes.cluster import logged_by_coordinators
 from tests.trials.memory import resident_mib
 
 FOLDER = WORK / "overload"
@@ -101,13 +102,13 @@ def run_trial(cluster, watcher, rate, seconds):
             if name == "before":
                 watcher.begin_counting()
     slowdown = results[-1].p50_ms / results[0].p50_ms
-    logged = [line for log in FOLDER.glob("*/coordinator-*.log") for line in log.read_text().splitlines()]
-    fenced = [line for line in logged if "is fenced" in line]
+    fenced, aside = (logged_by_coordinators(FOLDER, each) for each in ("is fenced", "is set aside"))
     elections = watcher.changes("leader_epoch")
     missing = sum(each.missing for each in results)
-    print(f"ISR or leader changes: {watcher.changes('partition_epoch')}", *fenced, sep="\n")
+    print(f"ISR or leader changes: {watcher.changes('partition_epoch')}", *fenced, *aside, sep="\n")
     return {
         f"brokers fenced: {len(fenced)}": not fenced,
+        f"brokers set aside: {len(aside)}": not aside,
         f"leader changes: {elections}": not elections,
         f"records failed: {missing}": not missing,
         f"largest broker: {watcher.peak_mib:.0f} MiB": watcher.peak_mib < MAX_BROKER_MIB,

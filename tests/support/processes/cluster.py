@@ -30,6 +30,12 @@ from tests.support.processes.server_process import ServerProcess
 from tests.support.processes.server_with_faults import records_file
 
 
+def logged_by_coordinators(folder: Path, words: str) -> list[str]:
+    """Return the lines with these words from the logs of all coordinators that have run under `folder`."""
+    logs = sorted(folder.rglob("coordinator-*.log"))
+    return [line for log in logs for line in log.read_text().splitlines() if words in line]
+
+
 class Cluster:
     """Coordinators and brokers, each numbered from 1. `coordinator` is the first of them.
 

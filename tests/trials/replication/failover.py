@@ -7,7 +7,7 @@ the stall is the longest time between two of its acknowledgements from the blow 
 ROUNDS (20) times on a cluster whose replicas are all in sync again; those with many partitions a quarter as
 often. PEER=kafka does the same to a real Kafka of three nodes, with a client tuned to recover soon.
 PEER=release runs the servers of the last release, or of the commit RELEASE, after ours. A stall above its
-bound is marked, but depends on the machine and does not fail the trial.
+bound is marked, but depends on the machine and does not fail the trial. Setting a healthy broker aside does.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from unittest.mock import patch
 
 from streamkeep import Admin, Producer
 from tests.bench.peers.release import RELEASE, unpack_release
-from tests.support.processes.cluster import Cluster
+from tests.support.processes.cluster import Cluster, logged_by_coordinators
 from tests.trials.quorum.status import active_id, all_well, quorum_when
 from tests.trials.replication.kafka_failover import kafka_stalls
 from tests.trials.replication.pace import PacedWriter
@@ -187,6 +187,11 @@ async def measure(folder: Path, name: str, rounds: int) -> list[float]:
     return await stalls(folder, BLOWS[name][0], rounds, disk_faults=name == "hang-leader")
 
 
+def wrongly_set_aside(folder: Path, name: str) -> list[str]:
+    verdicts = logged_by_coordinators(folder / name, "is set aside")
+    return [f"{name}: {each}" for each in verdicts if not (name == "hang-leader" and "flush" in each)]
+
+
 async def run(folder: Path, rounds: int, names: list[str]) -> None:
     peer = os.environ.get("PEER")
     theirs = kafka_stalls(names) if peer == "kafka" else {}
@@ -206,7 +211,9 @@ def main() -> int:
         raise SystemExit(f"no such scenario: {', '.join(unknown)}; there are {', '.join([*BLOWS, *WIDE])}")
     with tempfile.TemporaryDirectory(prefix="streamkeep-failover-") as folder:
         asyncio.run(run(Path(folder), rounds, names))
-    return 0
+        aside = [each for name in names for each in wrongly_set_aside(Path(folder), name)]
+    print(f"healthy brokers set aside: {len(aside)}", *aside, sep="\n")
+    return int(bool(aside))
 
 
 if __name__ == "__main__":

@@ -3,8 +3,8 @@
 The coordinators and three brokers are upgraded, rolled back and upgraded again, one at a time. Then the
 feature level is raised, all brokers are killed, and the last release must refuse to run on their directories.
 Both releases' SDKs and librdkafka write throughout, and a group reads. In the end every acknowledged record
-must be at its offset, exactly once, and the replicas must be identical. The optional argument is the number
-of coordinators, and the variable RELEASE names another commit to upgrade from.
+must be at its offset, exactly once, the replicas must be identical, and no broker may have been set aside.
+The optional argument is the number of coordinators, and RELEASE names another commit to upgrade from.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from pathlib import Path
 from streamkeep import Admin, Consumer
 from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.ports import reserve_address
-from tests.support.processes.cluster import Cluster
+from tests.support.processes.cluster import Cluster, logged_by_coordinators
 from tests.support.source import ROOT
 from tests.support.waiting import eventually, until
 from tests.trials.upgrade.writer import PARTITIONS, TOPIC
@@ -160,6 +160,7 @@ class Trial:
         await until(lambda: len(self.consumed) >= len(stored), PATIENCE_S)
         assert self.consumed == set(stored), "the group has read records that are not stored"
         assert all(each.identical for each in await self.admin.verify_replicas())
+        assert not (verdicts := logged_by_coordinators(self.cluster.folder, "is set aside")), verdicts
         print(f"passed: all {len(stored):,} acknowledged records are stored once, at their offsets")
 
     async def run(self):
