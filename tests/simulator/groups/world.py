@@ -114,14 +114,13 @@ class GroupsWorld(ReplicationWorld):
         return rng.choice(free) if free else None
 
     def find_group(self) -> Group | None:
-        """As the host in the newest leader epoch has it, if it has read everything."""
-        number = partition_of_group(GROUP)
-        newest, found = 0, None
+        """As its current host has it, if that has read everything. A deposed one can be far behind."""
+        number, topic = partition_of_group(GROUP), self.judge.metadata.image.topic(OFFSETS_TOPIC)
         for host in [each.broker._services.hosts.groups for each in self.brokers.values() if each.broker]:
             shard = host._shards.get(number)
-            if shard is not None and (epoch := shard.store._log.leader_epoch) > newest:
-                newest, found = epoch, None if number in host._loading else shard.store.groups.get(GROUP)
-        return found
+            if shard is not None and shard.store._log.leader_epoch >= topic.partitions[number].leader_epoch:
+                return None if number in host._loading else shard.store.groups.get(GROUP)
+        return None
 
     def lag(self) -> list[str]:
         """Partitions of which not all is read and committed, or that nobody has."""
