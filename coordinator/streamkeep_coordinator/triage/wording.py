@@ -5,7 +5,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from streamkeep_coordinator.triage.evidence import COORDINATOR, Findings, Link, Patients
 from streamkeep_proto.v1.vitals_pb2 import (
@@ -48,9 +48,10 @@ def describe_links(links: Iterable[Link]) -> str:
 def describe_disk(broker_id: int, disk: DiskVitals) -> str:
     """Say which disk is slow, and by how much."""
     path = disk.path[:MAX_PATH] or f"directory {disk.directory_id[:16].hex()}"
+    best = f"{disk.usual_flush_us / 1000:.1f} ms" if disk.usual_flush_us else "under 1 ms"  # the clock's step
     return (
         f"broker {broker_id} has a slow disk: a flush of {path} takes {disk.flush_us / 1000:.0f} ms, "
-        f"and at best took {disk.usual_flush_us / 1000:.1f} ms"
+        f"and at best took {best}"
     )
 
 
@@ -66,12 +67,16 @@ def doubts(patients: Patients, found: Findings) -> list[Doubt]:
             result.append(
                 Doubt(kind=DOUBTFUL_DISK, broker_ids=[broker_id], text=describe_disk(broker_id, disk))
             )
-    links_of_all = (link for each in patients.values() if each.mark is None for link in each.vitals.links)
-    for broker_id in sorted(
-        {each.broker_id for each in links_of_all if each.record_port_closed} & set(patients)
-    ):
-        text = (
-            f"other brokers cannot connect to the record port of broker {broker_id}, and replicate over gRPC"
-        )
-        result.append(Doubt(kind=CLOSED_RECORD_PORT, broker_ids=[broker_id], text=text))
-    return result
+    return [*result, *_closed_record_ports(patients)]
+
+
+def _closed_record_ports(patients: Patients) -> Iterator[Doubt]:
+    refused: dict[int, list[int]] = {}
+    for source, patient in sorted(patients.items()):
+        for link in patient.vitals.links if patient.mark is None else ():
+            if link.record_port_closed and link.broker_id in patients:
+                refused.setdefault(link.broker_id, []).append(source)
+    for target, sources in sorted(refused.items()):
+        who = f"broker {sources[0]}" if len(sources) == 1 else f"{len(sources)} brokers"
+        text = f"{who} could not connect to the record port of broker {target}, so records travel over gRPC"
+        yield Doubt(kind=CLOSED_RECORD_PORT, broker_ids=[target], text=text)

@@ -251,5 +251,6 @@ def test_a_closed_record_port_is_only_a_doubt():
     bench = Bench()
     bench.more_links[2] = [LinkVitals(broker_id=1, route=RECORD_ROUTE, record_port_closed=True)]
     assert not bench.run(10) and bench.doubts == [(CLOSED_RECORD_PORT, [1])]
+    assert bench.last.doubts[0].text.startswith("broker 2 could not connect to the record port of broker 1")
     bench.isolate(2)
     assert bench.run(4) == {2} and not bench.doubts, "a sick broker is no witness"
