@@ -34,6 +34,41 @@ with Cluster(processes=True, registry=True) as cluster:
         assert next(iter(consumer)).value == b"hello"
 END
 
+cat >services.py <<'END'
+import json
+import re
+import subprocess
+import urllib.request
+from contextlib import contextmanager
+
+from streamkeep.testing import Cluster
+
+
+@contextmanager
+def serving(*command):
+    options = ["--listen", "127.0.0.1:0", "--bootstrap", cluster.bootstrap]
+    with subprocess.Popen([*command, *options], stdout=subprocess.PIPE, text=True) as server:
+        try:
+            yield next(found[0] for line in server.stdout if (found := re.search(r"http://[\w.:]+", line)))
+        finally:
+            server.terminate()
+
+
+def call(url, body=None):
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), {"Content-Type": "application/json"})
+    return json.load(urllib.request.urlopen(request))
+
+
+with Cluster(processes=True) as cluster:
+    cluster.create_topic("events", partitions=1)
+    with serving("gateway/bin/streamctl", "gateway", "--grpc-listen", "127.0.0.1:0") as url:
+        call(f"{url}/v1/topics/events/batches", {"records": [{"value": "hello"}]})
+        assert call(f"{url}/v1/topics/events/records?start=earliest")["records"][0]["value"] == "hello"
+    with serving("cli,registry-server/bin/streamctl", "registry", "run") as url:
+        for kind, text in {"AVRO": '"string"', "JSON": "{}", "PROTOBUF": 'syntax = "proto3"; message M {}'}.items():
+            assert call(f"{url}/subjects/{kind}/versions", {"schemaType": kind, "schema": text})["id"]
+END
+
 check() { # NAME URL CONVERTER
   "$uv" venv --quiet --python "$python" "$1"
   "$uv" pip install --quiet --python "$1/bin/python" "streamkeep[cli,server,registry-server] @ $2"
@@ -46,6 +81,17 @@ check() { # NAME URL CONVERTER
   echo "passed: installed from a $1"
 }
 
-check pure-wheel "file://$(echo "$root"/dist/*-any.whl)" python
+check_services() { # URL
+  for extras in gateway cli,registry-server; do
+    "$uv" venv --quiet --python "$python" "$extras"
+    "$uv" pip install --quiet --python "$extras/bin/python" "streamkeep[$extras] @ $1"
+  done
+  pure-wheel/bin/python services.py
+  echo "passed: the gateway and the registry each run with their own extras"
+}
+
+pure=file://$(echo "$root"/dist/*-any.whl)
+check pure-wheel "$pure" python
+check_services "$pure"
 check manylinux-wheel "file://$(echo "$root"/dist/*manylinux*.whl)" compiled
 check repository "git+file://$root" compiled
