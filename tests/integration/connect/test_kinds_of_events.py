@@ -9,8 +9,8 @@ from streamkeep import Producer
 from streamkeep.connect import Refused, testing
 from streamkeep.connect.records import Origin
 from streamkeep.connect.settings.fields import FieldRules
-from streamkeep.connect.settings.layouts import Seen, likely_renames, possible_renames
-from streamkeep.connect.settings.transforms import Mask
+from streamkeep.connect.settings.layouts import Seen, likely_renames, missing_kept, possible_renames
+from streamkeep.connect.settings.transforms import Keep, Mask, Rename
 from streamkeep.connect.tasks import field_watch
 from streamkeep.serializers.registry.json_writer import JsonWriter
 from tests.integration.connect.test_schemas import json_rows, registry
@@ -112,6 +112,31 @@ async def test_a_listed_field_that_vanishes_gets_a_notice(deliver, caplog, kind)
     assert "no longer have" not in caplog.text
     await deliver(kind, "created", "Created", "town", keep)
     assert "no longer have the column 'city'" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("origin", "field", "is_missing"),
+    [
+        (Origin(("v1",), "v1.Refund"), "reason", False),
+        (Origin(("v2",), "v2.User"), "place", True),
+        (Origin(), "place", True),
+        (Origin(("v1",), "v1.User"), "town", False),
+    ],
+    ids=["another message of the subject", "another namespace", "no name", "renamed back"],
+)
+def test_a_listed_field_is_missed_only_in_records_that_may_have_had_it(origin, field, is_missing):
+    rules = FieldRules([Rename({"town": "city"}), Keep(frozenset({"id", "city"}))])
+    first = Seen({"id": "", "city": ""}, Origin(("v1",), "v1.User"))
+    assert missing_kept(rules, [first], Seen({"id": "", field: ""}, origin)) == (
+        {"city"} if is_missing else set()
+    )
+
+
+async def test_a_notice_is_posted_again_for_new_columns_but_not_for_known_ones(deliver, caplog):
+    keep = {"type": "keep", "fields": ["id", "city"]}
+    for field in ("place", "city", "place", "town", "village", "town"):
+        await deliver("JSON", field, "", field, keep)
+    assert caplog.text.count("no longer have the column 'city'") == 2
 
 
 def test_what_only_the_names_of_schemas_let_pass_gets_a_notice():

@@ -38,6 +38,11 @@ def test_the_record_of_a_union_is_filtered_inside_its_wrapper(branch):
     assert (json.loads(kept.value), kept.headers) == ({branch: {"id": 1}}, [])
 
 
+def test_a_renamed_wrapper_is_still_filtered():
+    record = DecodedRecord("t", b'{"sale":{"id":1,"ssn":"x"}}', value_changes=FieldChanges(wrapper="sale"))
+    assert json.loads(KEEP(Rename({"sale": "price"})(record)).value) == {"price": {"id": 1}}
+
+
 def test_an_empty_list_is_refused():
     with pytest.raises(Refused, match="at least one field"):
         build(Keep, {"fields": []})

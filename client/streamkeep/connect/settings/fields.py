@@ -45,6 +45,12 @@ class FieldRules:
         """Return whether the input field is masked or dropped, assuming that custom transforms keep it."""
         return isinstance(self._remover(name), Mask | Drop)
 
+    def final_name(self, name: str) -> str:
+        """Return what the input field is called after every `rename`."""
+        for each in self._transforms:
+            name = each.fields.get(name, name) if isinstance(each, Rename) else name
+        return name
+
     def _remover(self, name: str) -> Keep | Drop | Mask | None:
         for each in self._transforms:
             if isinstance(each, Rename):

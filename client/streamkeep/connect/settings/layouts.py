@@ -59,7 +59,15 @@ def possible_renames(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> d
 
 def missing_kept(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> set[str]:
     """Return the columns that `keep` has published from earlier layouts, and that the latest lacks."""
-    return {name for each in _related(seen, latest) for name in rules.kept & (each.keys() - latest.layout)}
+    present = set(map(rules.final_name, rules.kept.intersection(latest.layout)))
+    earlier = (each.layout for each in seen if not _have_other_names(each.origin, latest.origin))
+    return {it for each in earlier for it in rules.kept & each.keys() if rules.final_name(it) not in present}
+
+
+def _have_other_names(one: Origin, other: Origin) -> bool:
+    """Namespaces are ignored, because they often hold a version."""
+    first, second = (each.record_name.rpartition(".")[2] for each in (one, other))
+    return bool(first and second) and first != second
 
 
 def _unlinked(rules: FieldRules, earlier: Sequence[Layout], layout: Layout) -> dict[str, list[str]]:

@@ -65,6 +65,8 @@ class _RowTransform(ABC):
             row = _ROW.decode(value)
         except msgspec.DecodeError as error:
             raise Rejected(f"the value is not a JSON object: {error}") from None
+        if wrapper and not self.edits_wrapper:
+            wrapper = wrapper if wrapper in row else next(iter(row), "")  # `rename` may have changed it.
         is_named = self.edits_wrapper and wrapper in self.fields
         if wrapper and not is_named and (inner := bytes(row.get(wrapper, _NULL)))[:1] == b"{":
             row[wrapper] = Raw(self._edited(inner, aliases))

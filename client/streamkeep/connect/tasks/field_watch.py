@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Any
 
 from streamkeep.connect.context import Context
@@ -116,28 +116,31 @@ class FieldWatch:
         await self._report_unmatched(stored)
 
     async def _report_possible_renames(self, columns: Columns, earlier: Sequence[Seen]) -> None:
-        for old, new in possible_renames(
-            self._rules, earlier, Seen(dict(columns.types), columns.origin)
-        ).items():
+        latest = Seen(dict(columns.types), columns.origin)
+        for old, new in possible_renames(self._rules, earlier, latest).items():
             if old not in columns.aliases:
                 await self._context.notices.post(
                     f"hidden:{old}",
                     f"some records of {columns.topic} lack the masked or dropped column {old!r}. If it was "
                     f"renamed, add its name to the transform's `fields`. New, visible columns: {new}",
+                    is_new=_is_new(latest, earlier),
                 )
 
     async def _report_missing(self, columns: Columns, earlier: Sequence[Seen]) -> None:
-        types = dict(columns.types)
-        renamed = (self._rules.kept & columns.aliases).difference(types)
-        for name in sorted(renamed | missing_kept(self._rules, earlier, Seen(types, columns.origin))):
+        latest = Seen(dict(columns.types), columns.origin)
+        is_new = _is_new(latest, earlier)
+        renamed = (self._rules.kept & columns.aliases).difference(latest.layout)
+        for name in sorted(renamed | missing_kept(self._rules, earlier if is_new else (), latest)):
             await self._context.notices.post(
                 f"kept:{name}",
                 f"some records of {columns.topic} no longer have the column {name!r}, which `keep` lists. "
                 "If it was renamed, it is not published until `fields` has its new name",
+                is_new=is_new,
             )
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
-        found = {name for each in stored.values() for name in (*each["types"], *each["matched"])}
+        parts = ((each["types"], each["matched"], *each.get("layouts", ())) for each in stored.values())
+        found = {name for each in chain.from_iterable(parts) for name in each}
         if not (problems := self._rules.unmatched(found)):
             await self._context.notices.withdraw(_SUBJECT)
         elif {key[0] for key in stored}.issuperset(await self._topics()):
@@ -158,6 +161,11 @@ def _seen_in(stored: dict[str, Any]) -> list[Seen]:
     """Files have no origins, and release 0.4.0 stored none."""
     origins = [Origin(tuple(subjects), name) for subjects, name in stored.get("origins", ())]
     return list(map(Seen, stored.get("layouts", ()), origins or repeat(Origin())))
+
+
+def _is_new(latest: Seen, earlier: Sequence[Seen]) -> bool:
+    """Return whether a dismissed notice must return, because these columns have not been seen together."""
+    return all(each.layout != latest.layout for each in earlier)
 
 
 def _as_stored(seen: Sequence[Seen]) -> dict[str, Any]:
