@@ -82,8 +82,7 @@ def run_tests(python, folder, selection, workers):
     for plugin in PLUGINS:
         shutil.copy(HERE / f"{plugin}.py", folder)
         command += ["-p", plugin]
-    # A child process, such as a connector's, can import a test's module without pytest.
-    (folder / "tests/__init__.py").write_text("import moved_plugin\n")
+    shutil.copy(HERE / "package_init.py", folder / "tests/__init__.py")
     command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
     variables = {name: value for name, value in os.environ.items() if name not in OWN_VARIABLES}
     code = subprocess.run(command, cwd=folder, env=variables, check=False).returncode
