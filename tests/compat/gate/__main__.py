@@ -67,6 +67,8 @@ def current_waivers():
 
 def lay_out(folder, checkout):
     """Put the release's tests, guides, examples and protos beside the product, whose files some read."""
+    # Some of them run the release before theirs, which they take from the history.
+    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, folder], check=True)
     ignore = shutil.ignore_patterns("__pycache__", "*.proto")
     for name in PRODUCT:
         if (checkout / name).exists():  # An earlier checkout has no services.
