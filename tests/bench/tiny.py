@@ -58,8 +58,8 @@ SIZES = {
     "bench.tier": ("", {}),
     "bench.tls": ("--brokers 1 --rounds 1 --records 2000", {}),
     "bench.transactions": ("", {"PRODUCERS": 2}),
-    "acceptance.memory": ("", {"NODES": 1, "PARTITIONS": 2, "CLIENTS": 2, "FLOOD_S": 0.2}),
-    "acceptance.replication.catch_up": ("20", {"BEFORE_S": 3.0}),
+    "trials.memory": ("", {"NODES": 1, "PARTITIONS": 2, "CLIENTS": 2, "FLOOD_S": 0.2}),
+    "trials.replication.catch_up": ("20", {"BEFORE_S": 3.0}),
 }
 """For each module of `tests`, its arguments, and the constants that are replaced."""
 

@@ -131,7 +131,10 @@ async def started(folder, distance, nodes):
     async with AsyncExitStack() as stack:
         for name in ("source", "destination"):
             (folder / name).mkdir()
-        source, destination = (Cluster(folder / name, brokers=nodes) for name in ("source", "destination"))
+        # Forks would all share the network namespace in which the first was made.
+        source, destination = (
+            Cluster(folder / name, brokers=nodes, cold=True) for name in ("source", "destination")
+        )
         for server in source.servers:
             server.address = f"{FAR_HOST}:{server.address.rpartition(':')[2]}"
         with distance.far():
