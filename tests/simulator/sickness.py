@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import product
 
 from streamkeep_common.limits import SHARD_ID_STEP
@@ -67,6 +68,23 @@ class Illness:
                 workers.stall()
             else:
                 workers.delay_s = delay_s
+
+    def stutter_disks(self, delay_s: float, slow_s: float, well_s: float) -> None:
+        """Of its brokers."""
+
+        async def keep_stuttering(workers) -> None:
+            usual_s = workers.delay_s
+            while True:
+                workers.delay_s = delay_s, delay_s
+                await asyncio.sleep(slow_s)
+                workers.delay_s = usual_s
+                await asyncio.sleep(well_s)
+
+        for host, at in self._hosts.items():
+            if at == self._number and "broker" in host.name:
+                workers = host.machine.workers
+                self._repairs.append(partial(setattr, workers, "delay_s", workers.delay_s))
+                self._repairs.append(asyncio.ensure_future(keep_stuttering(workers)).cancel)
 
     def repair(self) -> None:
         while self._repairs:

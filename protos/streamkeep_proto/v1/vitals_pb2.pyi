@@ -209,7 +209,7 @@ class DiskVitals(_message.Message):
     path: _builtins.str
     """The directory's path; only while its flushes are slow."""
     flush_us: _builtins.int
-    """The median of the last five flushes, in microseconds."""
+    """The median of the last five flushes, or of the recent slow ones if the disk stutters, in microseconds."""
     latest_flush_us: _builtins.int
     """The latest flush, in microseconds."""
     usual_flush_us: _builtins.int
