@@ -74,6 +74,7 @@ def lay_out(folder, checkout):
         if (checkout / name).exists():  # An earlier checkout has no services.
             shutil.copytree(checkout / name, folder / name, ignore=ignore)
     unpack(RELEASE, folder, *FROM_RELEASE)
+    shutil.copy(HERE / "package_init.py", folder / "tests/__init__.py")
     for name in (".servers", ".jars"):
         if (ROOT / name).exists():
             (folder / name).symlink_to(ROOT / name)
@@ -84,7 +85,6 @@ def run_tests(python, folder, selection, workers):
     for plugin in PLUGINS:
         shutil.copy(HERE / f"{plugin}.py", folder)
         command += ["-p", plugin]
-    shutil.copy(HERE / "package_init.py", folder / "tests/__init__.py")
     command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
     variables = {name: value for name, value in os.environ.items() if name not in OWN_VARIABLES}
     code = subprocess.run(command, cwd=folder, env=variables, check=False).returncode
