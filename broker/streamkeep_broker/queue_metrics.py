@@ -12,7 +12,6 @@ from streamkeep_common.server.metrics import Metrics
 MAX_QUEUES = 500
 """The maximum number of queues whose metrics are exported, because clients can create any number."""
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
-OUTCOMES = ("acknowledged", "retried", "postponed", "released", "lost", "dead", "expired", "superseded")
 
 
 class QueueMetrics:
@@ -51,8 +50,8 @@ class QueueMetrics:
         info = describe_queue(queue, now_ms)
         for state in STATES:
             self._records.labels(info.queue, state).set(getattr(info, state))
-        for outcome in (*OUTCOMES, "discarded") if queue.definition.share_group else OUTCOMES:
-            self._outcomes.labels(info.queue, outcome).inc(queue.dispatcher.outcomes[outcome])
+        for outcome, count in sorted(info.outcomes.items()):
+            self._outcomes.labels(info.queue, outcome).inc(count)
         self._oldest.labels(info.queue).set(max(0, now_ms - (info.oldest.timestamp_ms or now_ms)) / 1000)
         self._oldest_lease.labels(info.queue).set(info.oldest_lease_ms / 1000)
         self._at_limit.labels(info.queue).set(info.is_at_limit)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
         QueuePartitionInfo,
         UnfinishedRecord,
     )
+
+T = TypeVar("T")
 
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 TOTALS = ("acknowledged", "discarded")
@@ -84,24 +86,31 @@ async def describe_queue(cluster: Cluster, name: str) -> QueueView:
 async def dead_letters(cluster: Cluster, name: str, limit: int) -> list[DeadLetter]:
     """Return the queue's first `limit` dead letters that have been neither redriven nor discarded."""
     info = await cluster.admin.describe_queue(name)
+    return await read_letters(cluster, info, dead_letter_of, limit=limit)
+
+
+async def read_letters(
+    cluster: Cluster, info: QueueInfo, keep: Callable[[Record], T], *, limit: int, start: int = 0
+) -> list[T]:
+    """Return `keep(record)` for up to `limit` unhandled dead letters, from the offset `start` on."""
     partition, letters = TopicPartition(dead_letter_topic(info), 0), []
     async with Consumer(cluster.client, idle_timeout_ms=5_000) as consumer:
         try:
             end = (await consumer.end_offsets([partition]))[partition]
         except UnknownTopicError:
             return []
-        start = max(info.redrive_offset, (await consumer.beginning_offsets([partition]))[partition])
+        start = max(start, info.redrive_offset, (await consumer.beginning_offsets([partition]))[partition])
         if start < end:
             await consumer.assign({partition: start})
             async for record in consumer:
-                if is_letter_of(name, record.headers):
-                    letters.append(_dead_letter(record))
+                if is_letter_of(info.queue, record.headers):
+                    letters.append(keep(record))
                 if len(letters) == limit or record.offset >= end - 1:
                     break
     return letters
 
 
-def _dead_letter(record: Record[bytes, bytes]) -> DeadLetter:
+def dead_letter_of(record: Record[bytes, bytes]) -> DeadLetter:
     facts = {
         name.removeprefix("error."): value.decode(errors="replace")
         for name, value in record.headers

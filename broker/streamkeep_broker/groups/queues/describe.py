@@ -15,6 +15,7 @@ from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, QueuePartitionInfo, UnfinishedRecord
 
 MAX_LISTED = 5
+OUTCOMES = ("acknowledged", "retried", "postponed", "released", "lost", "dead", "expired", "superseded")
 
 
 def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
@@ -48,7 +49,13 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         problems=list(islice(_problems(queue), MAX_LISTED)),
         next_due_ms=min(due_ms, default=0),
         partitions=_describe_partitions(queue),
+        outcomes=_outcomes(queue),
     )
+
+
+def _outcomes(queue: HostedQueue) -> dict[str, int]:
+    names = (*OUTCOMES, "discarded") if queue.definition.share_group else OUTCOMES
+    return {name: queue.dispatcher.outcomes[name] for name in names}
 
 
 def _describe_partitions(queue: HostedQueue) -> list[QueuePartitionInfo]:
