@@ -24,6 +24,12 @@ MAX_HELD = 20_000
 
 MAX_DELAY_MS = 365 * 24 * 3_600_000
 
+DUE_STEP_MS = 100
+"""The delivery times of delayed records are rounded up to a multiple of this.
+
+Adjacent records then tend to have the same delivery time, and can be stored as one offset range.
+"""
+
 DEFAULT_MAX_FAILURES = 10
 DEFAULT_MAX_LOSSES = 5
 

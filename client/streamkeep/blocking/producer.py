@@ -28,6 +28,7 @@ from streamkeep.producer.arguments import (
     record_size,
 )
 from streamkeep.producer.delivery import RecordMetadata
+from streamkeep.producer.due import Due, DueTimes
 from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
 from streamkeep.producer.metrics import ProducerMetrics
@@ -199,6 +200,7 @@ class Producer(Handle, Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> Delivery:
         """Buffer one record and return its `Delivery`, whose `result` waits for the acknowledgement.
 
@@ -210,12 +212,18 @@ class Producer(Handle, Generic[K, V]):
         fill a batch for one partition at a time. A `value` of None is a tombstone. `timestamp_ms` is in ms
         since 1970-01-01 UTC, and defaults to the time when the SDK's thread takes the record, a few ms later.
 
+        With `due`, a datetime with a time zone or a timedelta, a queue's workers do not run the job before
+        that time. Other readers ignore it. It must be within 365 days and the topic's `retention_ms`, which
+        the call may block to look up.
+
         Raises UnknownTopicError, InvalidTopicNameError, UnknownPartitionError, BatchTooLargeError or
         ClosedError; TypeError or ValueError for invalid arguments; and RecordEncodeError (a ValueError) if a
         serializer fails. In all these cases the record was not buffered.
         """
         if not self._is_here[0]:  # saves a call
             self._check_process()
+        if due is not None:
+            headers = self._with_due(topic, due, headers, timestamp_ms, waits=True)
         if headers is None and timestamp_ms is None and partition is None:
             if key is None and value.__class__ is _PLAIN and self._is_raw:  # saves a call
                 delivery = self._staging.add_plain(topic, value)  # type: ignore[arg-type]
@@ -234,6 +242,7 @@ class Producer(Handle, Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> RecordMetadata:
         """Send one record and wait for its acknowledgement. Raises the errors of `send`, or the delivery's
         error. Each call takes a round trip, so use `send` or `send_many` for many records.
@@ -241,7 +250,7 @@ class Producer(Handle, Generic[K, V]):
         If Ctrl-C interrupts the wait, the record may still be delivered.
         """
         delivery = self.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
+            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
         )
         return delivery.result()
 
@@ -254,14 +263,17 @@ class Producer(Handle, Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> Delivery:
         """Like `send`, but raises BufferFullError instead of waiting.
 
         That happens when the buffer is full, and when the topic has not been used yet: call `partitions_for`
-        first.
+        first. `due` is compared with the topic's retention only if another call has just looked that up.
         """
         if not self._is_here[0]:  # saves a call
             self._check_process()
+        if due is not None:
+            headers = self._with_due(topic, due, headers, timestamp_ms, waits=False)
         if headers is None and timestamp_ms is None and partition is None:
             delivery = self._add_fast(topic, value, key)
             if delivery is not None:
@@ -277,10 +289,11 @@ class Producer(Handle, Generic[K, V]):
         headers: Sequence[HeadersArgument | None] | None = None,
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
+        due: Sequence[Due | None] | Due | None = None,
     ) -> Deliveries:
         """Buffer many records, given as parallel lists (columns). This is the fastest way to produce.
 
-        `keys`, `headers` and `timestamps_ms` have one item for each record; a single timestamp applies to
+        `keys`, `headers`, `timestamps_ms` and `due` have one item for each record; a single time applies to
         all. Otherwise it behaves like `send`. Do not modify the columns until it returns. The columns may be
         larger than the buffer, because the call buffers them piece by piece as room becomes free. If Ctrl-C
         interrupts it, an unknown number of the records has been buffered. If any record is invalid, none is
@@ -289,6 +302,10 @@ class Producer(Handle, Generic[K, V]):
         self._check_process()
         values, keys = as_column("values", values), as_column("keys", keys)
         headers, timestamps_ms = as_column("headers", headers), as_column("timestamps_ms", timestamps_ms)
+        if due is not None:
+            times = DueTimes.of_many(due, len(values), headers, timestamps_ms, self._on_loop.now_ms())
+            self._check_retention(topic, times, waits=True)
+            headers = times.added_to(headers)
         if self._interceptors:
             return self._send_each(
                 records_of(topic, values, keys, headers, timestamps_ms, partition=partition)
@@ -371,6 +388,21 @@ class Producer(Handle, Generic[K, V]):
         return self._staging.has_room()
 
     # --- internals ---
+
+    def _with_due(
+        self, topic: str, due: Due, headers: HeadersArgument | None, timestamp_ms: int | None, *, waits: bool
+    ) -> HeadersArgument | None:
+        times = DueTimes.of_one(due, timestamp_ms, self._on_loop.now_ms())
+        self._check_retention(topic, times, waits=waits)
+        return times.added_to([headers])[0]
+
+    def _check_retention(self, topic: str, times: DueTimes, *, waits: bool) -> None:
+        """Raise ValueError if the topic may delete one of these jobs before it is due."""
+        retention = self._on_loop.retentions.known(topic)
+        if waits and (retention is None or not times.fit(retention)):
+            self._check_started()
+            retention = self._call(self._on_loop.retentions.confirmed, topic, times.fit)
+        times.check(topic, retention)
 
     def _add_fast(self, topic: str, value: Any, key: Any) -> Delivery | None:
         """Queue a record whose value is bytes and whose key is bytes or None, without the full checks of
@@ -477,13 +509,14 @@ class Transaction(Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> Delivery:
         """Buffer one record in this transaction, like `Producer.send`. There is no need to wait for the
         delivery: if it fails, so does the commit.
         """
         self._state.check_open()
         return self._producer.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
+            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
         )
 
     def send_and_wait(
@@ -495,12 +528,13 @@ class Transaction(Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> RecordMetadata:
         """Send one record in this transaction and wait until it is acknowledged, like
         `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit.
         """
         delivery = self.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
+            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
         )
         return delivery.result()
 
@@ -513,11 +547,12 @@ class Transaction(Generic[K, V]):
         headers: HeadersArgument | None = None,
         timestamp_ms: int | None = None,
         partition: int | None = None,
+        due: Due | None = None,
     ) -> Delivery:
         """Buffer one record in this transaction without waiting, like `Producer.send_nowait`."""
         self._state.check_open()
         return self._producer.send_nowait(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
+            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
         )
 
     def send_many(
@@ -529,11 +564,18 @@ class Transaction(Generic[K, V]):
         headers: Sequence[HeadersArgument | None] | None = None,
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
+        due: Sequence[Due | None] | Due | None = None,
     ) -> Deliveries:
         """Buffer many records in this transaction, like `Producer.send_many`."""
         self._state.check_open()
         return self._producer.send_many(
-            topic, values, keys=keys, headers=headers, timestamps_ms=timestamps_ms, partition=partition
+            topic,
+            values,
+            keys=keys,
+            headers=headers,
+            timestamps_ms=timestamps_ms,
+            partition=partition,
+            due=due,
         )
 
     def commit_offsets(

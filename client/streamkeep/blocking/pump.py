@@ -13,6 +13,7 @@ from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.consumer.member import Member
 from streamkeep.producer.producer import Producer
+from streamkeep.producer.retentions import Retentions
 from streamkeep.producer.started import note_closed, note_started
 from streamkeep.producer.transactions.offsets import TransactionJobs
 from streamkeep.producer.transactions.state import INTERRUPTED_ABORT_TIMEOUT_S, Phase, TransactionState
@@ -41,6 +42,13 @@ class LoopProducer(Producer[bytes, bytes]):
     @property
     def max_record_bytes(self) -> int:
         return self._max_record_bytes
+
+    @property
+    def retentions(self) -> Retentions:
+        return self._retentions
+
+    def now_ms(self) -> int:
+        return self._clock.now_ms()
 
 
 class Pump:

@@ -20,7 +20,8 @@ class Demand:
     """Calculates how many jobs a worker asks the broker for.
 
     It asks for one job per handler, plus as many as the handlers finish in two round trips to the broker.
-    Fast handlers are thus never idle, and slow ones prefetch nothing.
+    Fast handlers are thus never idle, and slow ones prefetch nothing. While it gets jobs that are not due, it
+    asks for twice as many more, so that a long run of them does not take a round trip each.
     """
 
     def __init__(self, now_s: float) -> None:
@@ -29,13 +30,23 @@ class Demand:
         self.finished = 0
         """The number of jobs that have finished since the last measurement."""
         self.record_bytes = 1
-        self._base = self._prefetch = 0
+        self._base = self._prefetch = self._extra = 0
+        self._skipped_s = now_s
         self._prefetches = False
         self._measured_s = now_s
 
     @property
     def capacity(self) -> int:
-        return min(self._base + min(self._prefetch, MAX_UNSTARTED_BYTES // self.record_bytes), MAX_HELD)
+        ahead = min(self._prefetch + self._extra, MAX_UNSTARTED_BYTES // self.record_bytes)
+        return min(self._base + ahead, MAX_HELD) if self._base else 0
+
+    def note_arrivals(self, not_due: int, now_s: float) -> None:
+        """Note how many of the jobs that have just arrived are not due."""
+        self._extra, self._skipped_s = min(2 * not_due, MAX_PREFETCH), now_s
+
+    def forget_arrivals(self, before_s: float) -> None:
+        if self._skipped_s < before_s:
+            self._extra = 0
 
     def set(self, base: int, *, prefetches: bool) -> None:
         self._base, self._prefetch, self._prefetches = base, 0, prefetches

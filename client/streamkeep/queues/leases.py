@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import repeat
 
 from streamkeep.consumer.decoding import BatchDecoder
@@ -27,19 +27,28 @@ def leased_records(
         lease.ranges.partitions[0],
         decode_batch(LogSegment.FromString(lease.frame).batches[0], null_headers=True),
     )
-    if len(columns) != sum(lease.ranges.lengths):
-        ranges, keys, headers = unpack_ranges(lease.ranges), columns.keys, columns.headers
-        kept = [
-            bisect_left(columns.offsets, offset) for _, start, end in ranges for offset in range(start, end)
-        ]
-        columns.offsets = [columns.offsets[index] for index in kept]
-        columns.timestamps_ms = [columns.timestamps_ms[index] for index in kept]
-        columns.values = [columns.values[index] for index in kept]
-        columns.keys = None if keys is None else [keys[index] for index in kept]
-        columns.headers = {new: headers[old] for new, old in enumerate(kept) if old in headers}
     topic = definition.dead_letters if partition == DEAD_LETTERS else definition.topic
     where = TopicPartition(topic, max(partition, 0))
-    return ConsumedBatch.of(where, columns, next_offset=columns.offsets[-1] + 1, size_bytes=0)
+    raw = ConsumedBatch.of(where, columns, next_offset=columns.offsets[-1] + 1, size_bytes=0)
+    if len(raw) == sum(lease.ranges.lengths):
+        return raw
+    offsets = (offset for _, start, end in unpack_ranges(lease.ranges) for offset in range(start, end))
+    return only(raw, [bisect_left(raw.offsets, offset) for offset in offsets])
+
+
+def only(raw: ConsumedBatch[bytes, bytes], indexes: Sequence[int]) -> ConsumedBatch[bytes, bytes]:
+    """Return the records at these ascending indexes."""
+    return ConsumedBatch(
+        raw.topic_partition,
+        offsets=[raw.offsets[index] for index in indexes],
+        timestamps_ms=[raw.timestamps_ms[index] for index in indexes],
+        keys=None if raw.keys is None else [raw.keys[index] for index in indexes],
+        values=[raw.values[index] for index in indexes],
+        headers={new: raw.headers[old] for new, old in enumerate(indexes) if old in raw.headers},
+        leader_epoch=raw.leader_epoch,
+        next_offset=raw.offsets[indexes[-1]] + 1,
+        size_bytes=0,
+    )
 
 
 def make_jobs(job_type: type[AnyJob], lease: Lease, batch: ConsumedBatch) -> list[AnyJob]:

@@ -42,14 +42,15 @@ from streamkeep_broker.groups.queues.state import (
 from streamkeep_broker.groups.queues.workers import Offer, Worker, Workers
 from streamkeep_common.limits import MIB
 from streamkeep_common.mirroring import actual_gap
-from streamkeep_common.queues import DEAD_LETTERS, OffsetRange, consecutive, offsets_in, unpack_ranges
+from streamkeep_common.queues import (
+    DEAD_LETTERS,
+    DUE_STEP_MS,
+    OffsetRange,
+    consecutive,
+    offsets_in,
+    unpack_ranges,
+)
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
-
-DUE_STEP_MS = 100
-"""The delivery times of delayed records are rounded up to a multiple of this.
-
-Adjacent records then tend to have the same delivery time, and can be stored as one offset range.
-"""
 
 
 class Limits(NamedTuple):
