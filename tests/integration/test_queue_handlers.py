@@ -417,3 +417,13 @@ def test_a_handler_runs_in_a_span_under_the_one_that_sent_its_job(stage):
     assert (returned.attributes["value"], returned.status.status_code) == ("return", StatusCode.UNSET)
     assert (raised.attributes["error.type"], raised.status.status_code) == ("PaymentError", StatusCode.ERROR)
     assert stage.letters() == {"raise": "PaymentError"}
+
+
+def test_the_letter_of_a_job_that_failed_in_a_child_has_the_childs_traceback(stage):
+    stage.send([b"raise", b"reject"])
+    with stage.consumer() as queue:
+        queue.run(handlers.plain, processes=1, until="empty")
+    texts = [
+        dict(each.headers)["error.traceback"].decode() for each in stage.cluster.records(f"{stage.name}.dead")
+    ]
+    assert ["in end_as" in each and "parent.py" not in each for each in texts] == [True, True]

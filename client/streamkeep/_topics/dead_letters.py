@@ -61,9 +61,7 @@ async def send_dead_letter(
     the record cannot be sent whole, for example because it is too large, send an excerpt with the header
     `error.truncated` instead.
     """
-    headers = [
-        (PREFIX + name, text[:MAX_FACT_CHARACTERS].encode(errors="replace")) for name, text in facts.items()
-    ]
+    headers = fact_headers(facts)
     try:
         return await producer.send(
             topic,
@@ -77,6 +75,12 @@ async def send_dead_letter(
         headers.append((TRUNCATED, b"true"))
         value, key = _excerpt(record.value), _excerpt(record.key)
         return await producer.send(topic, value, key=key, headers=headers, partition=partition)
+
+
+def fact_headers(facts: Mapping[str, str]) -> list[tuple[str, bytes]]:
+    return [
+        (PREFIX + name, text[:MAX_FACT_CHARACTERS].encode(errors="replace")) for name, text in facts.items()
+    ]
 
 
 def _excerpt(item: object) -> bytes | None:

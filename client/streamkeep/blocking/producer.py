@@ -31,6 +31,7 @@ from streamkeep.producer.delivery import RecordMetadata
 from streamkeep.producer.due import Due, DueTimes
 from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
+from streamkeep.producer.job_ids import check_knowable, id_of_sent, keeps_timestamps
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, options_of
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
@@ -254,6 +255,34 @@ class Producer(Handle, Generic[K, V]):
         )
         return delivery.result()
 
+    def send_job(
+        self,
+        topic: str,
+        value: V | None,
+        *,
+        key: K | None = None,
+        headers: HeadersArgument | None = None,
+        timestamp_ms: int | None = None,
+        partition: int | None = None,
+        due: Due | None = None,
+    ) -> str:
+        """Like `send_and_wait`, but return the `id` that a queue's workers will see on the job.
+
+        Raises JobIdUnknownError without sending if the topic has `timestamp_type=append`, or if that cannot
+        be looked up. It is raised with `is_stored` in the rare case that the record's offset is unknown.
+        """
+        self._check_started()
+        self._partitions(topic, waits=True)
+        self._check_id_is_knowable(topic, is_stored=False)
+        if due is not None:
+            headers = self._with_due(topic, due, headers, timestamp_ms, waits=True)
+        given = ProducerRecord(topic, value, key, header_tuple(headers), timestamp_ms, partition)
+        (record,), (delivery,) = self._send_each([given])
+        stored = delivery.result()
+        if stored.topic != topic:  # An interceptor has redirected it.
+            self._check_id_is_knowable(stored.topic, is_stored=True)
+        return id_of_sent(record, stored)
+
     def send_nowait(
         self,
         topic: str,
@@ -307,9 +336,8 @@ class Producer(Handle, Generic[K, V]):
             self._check_retention(topic, times, waits=True)
             headers = times.added_to(headers)
         if self._interceptors:
-            return self._send_each(
-                records_of(topic, values, keys, headers, timestamps_ms, partition=partition)
-            )
+            records = records_of(topic, values, keys, headers, timestamps_ms, partition=partition)
+            return Deliveries(self._send_each(records)[1])
         columns = Columns(
             self._encoder.column(topic, "value", values),
             None if keys is None else self._encoder.column(topic, "key", keys),
@@ -404,6 +432,10 @@ class Producer(Handle, Generic[K, V]):
             retention = self._call(self._on_loop.retentions.confirmed, topic, times.fit)
         times.check(topic, retention)
 
+    def _check_id_is_knowable(self, topic: str, *, is_stored: bool) -> None:
+        retention = self._call(self._on_loop.retentions.confirmed, topic, keeps_timestamps)
+        check_knowable(topic, retention, is_stored=is_stored)
+
     def _add_fast(self, topic: str, value: Any, key: Any) -> Delivery | None:
         """Queue a record whose value is bytes and whose key is bytes or None, without the full checks of
         `_send`. Returns None if this shortcut does not apply, in which case the caller must use `_send`.
@@ -423,11 +455,13 @@ class Producer(Handle, Generic[K, V]):
             return self._staging.add(topic, row, size, waits=waits)
         value, key, headers, timestamp_ms, partition = given
         record = ProducerRecord(topic, value, key, header_tuple(headers), timestamp_ms, partition)
-        return self._send_each([record], waits=waits)[0]
+        return self._send_each([record], waits=waits)[1][0]
 
-    def _send_each(self, given: Sequence[ProducerRecord[Any, Any]], *, waits: bool = True) -> Deliveries:
+    def _send_each(
+        self, given: Sequence[ProducerRecord[Any, Any]], *, waits: bool = True
+    ) -> tuple[list[ProducerRecord[bytes, bytes]], list[Delivery]]:
         """Pass records through the interceptors and serializers, and queue them for the event loop. All
-        records are validated before any is queued.
+        records are validated before any is queued. Also returns them as they were queued.
         """
         passages = [Passage(self._interceptors, record) for record in given]
         deliveries: list[Delivery] = []
@@ -440,7 +474,7 @@ class Producer(Handle, Generic[K, V]):
             for passage in passages[len(deliveries) :]:
                 passage.failed(error)
             raise
-        return Deliveries(deliveries)
+        return records, deliveries
 
     def _checked(self, topic: str, row: Row, *, waits: bool) -> tuple[Row, int]:
         """Validate a record, and return it in normalized form with its size in bytes."""
@@ -537,6 +571,23 @@ class Transaction(Generic[K, V]):
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
         )
         return delivery.result()
+
+    def send_job(
+        self,
+        topic: str,
+        value: V | None,
+        *,
+        key: K | None = None,
+        headers: HeadersArgument | None = None,
+        timestamp_ms: int | None = None,
+        partition: int | None = None,
+        due: Due | None = None,
+    ) -> str:
+        """Send one job in this transaction and return its id, like `Producer.send_job`."""
+        self._state.check_open()
+        return self._producer.send_job(
+            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
+        )
 
     def send_nowait(
         self,

@@ -107,6 +107,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         max_processing_ms: int | None = None,
         close_timeout_ms: int = 25_000,
         session_timeout_ms: int | None = None,
+        tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
         tls: Tls | None = None,

@@ -39,7 +39,8 @@ class Retention(NamedTuple):
     """How long a topic keeps a record. `length_ms` is None if that is forever, or not known."""
 
     length_ms: int | None = None
-    counts_from_append: bool = False
+    counts_from_append: bool | None = None
+    """Whether the topic has timestamp_type=append, or None if that has never been learned."""
     is_known: bool = True
 
     def outlives(self, age_ms: int) -> bool:

@@ -1,4 +1,4 @@
-"""Looks up how long topics keep their records, for the checks of due times."""
+"""Looks up how long topics keep their records, and by which timestamps, for due times and job ids."""
 
 from __future__ import annotations
 
@@ -71,7 +71,9 @@ class Retentions:
             raise_if_error(response.topics[0].error)
         except StreamkeepError as error:
             _logger.info("due times are not checked against the retention of topic '%s': %s", topic, error)
-            return Retention(is_known=False), 0 if isinstance(error, UnknownTopicError) else AFTER_FAILURE_S
+            last = self._answers[topic].retention if topic in self._answers else Retention()
+            unknown = last._replace(length_ms=None, is_known=False)
+            return unknown, 0 if isinstance(error, UnknownTopicError) else AFTER_FAILURE_S
         settings = {each.name: each.value for each in response.topics[0].settings}
         length_ms = int(settings["retention_ms"])
         deletes = length_ms >= 0 and "delete" in settings.get("cleanup_policy", "delete")

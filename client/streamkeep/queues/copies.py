@@ -6,11 +6,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from hashlib import blake2b
-from itertools import chain
 from typing import Generic, NamedTuple
 
 from streamkeep.consumer.records import Headers
+from streamkeep.producer.job_ids import job_id
 from streamkeep.serializers import K, V
 
 ID_HEADER = "error.id"
@@ -39,17 +38,9 @@ class RawJob(NamedTuple):
 
     @property
     def id(self) -> str:
-        # A topic id would change with a failover to another cluster. The digest tells apart the records that
-        # have had one position: in a topic that was created again, or after a truncation.
         if self.is_redriven and (known := dict(self.headers).get(ID_HEADER)):
             return known.decode(errors="replace")
-        digest = blake2b(b"%d" % self.timestamp_ms, digest_size=8)
-        # A letter without an id, from an older worker, has gained headers and has lost their null values.
-        own = [(name.encode(), value or b"") for name, value in self.headers if not name.startswith("error.")]
-        for part in chain((self.key, self.value), *own):
-            digest.update(b" - " if part is None else b" %d " % len(part))
-            digest.update(part or b"")
-        return ":".join((*self.origin, digest.hexdigest()))
+        return job_id(self.origin, self.timestamp_ms, self.key, self.value, self.headers)
 
 
 def without_nulls(headers: Sequence[tuple[str, bytes | None]]) -> Headers:

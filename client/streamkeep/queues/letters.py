@@ -9,11 +9,19 @@ from contextlib import suppress
 from typing import Literal
 
 from streamkeep._cluster.client import Client
-from streamkeep._topics.dead_letters import PREFIX, TOPIC_SETTINGS, TRUNCATED, send_dead_letter
+from streamkeep._topics.dead_letters import (
+    PREFIX,
+    TOPIC_SETTINGS,
+    TRUNCATED,
+    UNSENDABLE,
+    fact_headers,
+    send_dead_letter,
+)
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import AnyJob, raw_job
+from streamkeep.queues.tracebacks import traceback_of
 from streamkeep_common.errors import (
     BatchTooLargeError,
     RecordDecodeError,
@@ -41,10 +49,11 @@ class LetterWriter:
     first needed.
     """
 
-    def __init__(self, client: Client, queue: str, topic: str) -> None:
+    def __init__(self, client: Client, queue: str, topic: str, *, tracebacks: bool = True) -> None:
         self._client = client
         self._queue = queue
         self._topic = topic
+        self._has_tracebacks = tracebacks
         self._producer: Producer | None = None
         self._preparing = asyncio.Lock()
         self._has_topic = False
@@ -70,19 +79,23 @@ class LetterWriter:
         if record.is_redriven:  # A letter that fails again keeps the timestamp of the first record too.
             if first_ms := dict(record.headers).get(f"{PREFIX}timestamp"):
                 facts["timestamp"] = first_ms.decode(errors="replace")
-            replaced = {PREFIX + name for name in facts}
+            replaced = {PREFIX + name for name in (*facts, "traceback")}
             record = record._replace(headers=[each for each in record.headers if each[0] not in replaced])
         try:
-            await self._send(record, facts)
+            await self._send(record, facts, traceback_of(error) if self._has_tracebacks else "")
         except UnknownTopicError:
             self._has_topic = False
             raise
 
-    async def _send(self, record: RawJob, facts: dict[str, str]) -> None:
+    async def _send(self, record: RawJob, facts: dict[str, str], traceback: str) -> None:
         producer = await self._prepare()
         if not self._keeps_timestamps:
             record = record._replace(timestamp_ms=self._client.clock.now_ms())
         if len(record.key or b"") + len(record.value or b"") <= _LARGE_BYTES:
+            if traceback:
+                with suppress(*UNSENDABLE):  # The letter then goes without it.
+                    await self._deliver_whole(producer, record, facts | {"traceback": traceback})
+                    return
             with suppress(BatchTooLargeError):
                 await self._deliver(producer, record, facts)
                 return
@@ -97,6 +110,16 @@ class LetterWriter:
 
     async def _deliver(self, producer: Producer, record: RawJob, facts: dict[str, str]) -> None:
         await (await send_dead_letter(producer, self._topic, record, facts, partition=0))  # type: ignore[arg-type]
+
+    async def _deliver_whole(self, producer: Producer, record: RawJob, facts: dict[str, str]) -> None:
+        await producer.send_and_wait(
+            self._topic,
+            record.value,
+            key=record.key,
+            headers=[*record.headers, *fact_headers(facts)],
+            timestamp_ms=record.timestamp_ms,
+            partition=0,
+        )
 
     async def close(self) -> None:
         if self._producer is not None:

@@ -34,6 +34,7 @@ class QueueOptions:
     close_timeout_ms: int
     session_timeout_ms: int | None
     client_id: str
+    tracebacks: bool = True
 
     def __post_init__(self) -> None:
         for name in ("max_failures", "max_losses"):

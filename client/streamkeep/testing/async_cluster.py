@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.consumer.records import Record
+from streamkeep.queues.hooks import Around
+from streamkeep.queues.jobs import Job
 from streamkeep.security import Tls
 from streamkeep.testing.background import Background
 from streamkeep.testing.controls import Controls
+from streamkeep.testing.jobs import WaitingJobs, run_jobs_on_loop
 from streamkeep.topic_partition import TopicPartition
 
 WAIT_S = 10.0
@@ -137,6 +141,23 @@ class AsyncCluster:
     async def rebalance(self, group: str, *, timeout_s: float = WAIT_S) -> list[TopicPartition]:
         """Force a rebalance of a consumer group; see `Cluster.rebalance`."""
         return await self._running().answer(self._controls.rebalance, group, timeout_s=timeout_s)
+
+    async def run_jobs(
+        self,
+        topic: str,
+        handler: Callable[[Job[Any, Any]], object],
+        *,
+        queue: str,
+        around: Around[Job[Any, Any]] | None = None,
+        timeout_s: float = WAIT_S,
+        **options: Any,
+    ) -> list[Job[Any, Any]]:
+        """Run a queue's unfinished jobs on this event loop, and return them; see `Cluster.run_jobs`. The
+        handler may be a coroutine function.
+        """
+        self._running()
+        waiting = WaitingJobs(self._controls, topic, queue, timeout_s, options)
+        return await run_jobs_on_loop(waiting, handler, around)
 
     async def restore(self, *, timeout_s: float = WAIT_S) -> None:
         """Restart all stopped brokers, and wait until all replicas are in sync."""

@@ -8,15 +8,18 @@ import warnings
 from collections.abc import Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from streamkeep.admin.settings import SettingsArgument
+from streamkeep.blocking.queue_consumer import Job
 from streamkeep.consumer.records import Record
+from streamkeep.queues.hooks import Around
 from streamkeep.security import Tls
 from streamkeep.testing.async_cluster import WAIT_S, AsyncCluster
 from streamkeep.testing.background import THREAD_NAME, Background
 from streamkeep.testing.controls import Controls, Servers
 from streamkeep.testing.failures import require_gateway, require_registry, require_servers
+from streamkeep.testing.jobs import WaitingJobs, run_jobs
 from streamkeep.topic_partition import TopicPartition
 
 
@@ -321,6 +324,31 @@ class Cluster:
         TimeoutError after `timeout_s`.
         """
         return self._running().call(self._controls.rebalance, group, timeout_s=timeout_s)
+
+    # --- queues ---
+
+    def run_jobs(
+        self,
+        topic: str,
+        handler: Callable[[Job[Any, Any]], object],
+        *,
+        queue: str,
+        around: Around[Job[Any, Any]] | None = None,
+        timeout_s: float = WAIT_S,
+        **options: Any,
+    ) -> list[Job[Any, Any]]:
+        """Call `handler` once for each unfinished job of a queue, in this thread, and return those jobs.
+
+        It waits for no due time, delay or backoff: jobs that are due later run last. Jobs that the handler
+        sends, retries or postpones are left for the next call. `Reject`, `Retry` and `Postpone` work as
+        usual. Any other exception counts as the job's failure, and this call raises it.
+
+        `around` is that of `QueueConsumer.run`, and `options` are those of `QueueConsumer`, such as
+        `value_serializer`. Raises ClusterError if the queue has a worker or is paused, and TimeoutError if it
+        takes `timeout_s` to hand out jobs.
+        """
+        self._running()
+        return run_jobs(WaitingJobs(self._controls, topic, queue, timeout_s, options), handler, around)
 
     def _running(self) -> Background:
         if self._background is None:

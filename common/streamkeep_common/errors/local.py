@@ -38,6 +38,13 @@ class NotACoordinatorError(UnsupportedFeatureError):
     advice = "Use the address of a coordinator; the client discovers the brokers through it."
 
 
+class JobIdUnknownError(UnsupportedFeatureError):
+    """`send_job` cannot know the job's id. `is_stored` says whether the job was sent nevertheless."""
+
+    is_stored = False
+    advice = "To identify jobs in any topic, put an id of your own into their values or headers."
+
+
 class BufferFullError(StreamkeepError):
     code = errors_pb2.BUFFER_FULL
     retriable = True

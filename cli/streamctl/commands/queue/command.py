@@ -314,7 +314,11 @@ def work(
         raise click.UsageError(f"'{command[0]}' is not an executable file or a command on the PATH")
 
     async def run(cluster: Cluster) -> None:
-        worker: Any = QueueConsumer(cluster.client, queue=name, max_failures=max_failures, **definition)
+        options: Any = {
+            "max_failures": max_failures,
+            "tracebacks": False,
+        }  # They would show only this program.
+        worker: Any = QueueConsumer(cluster.client, queue=name, **options, **definition)
         await working.work(worker, command, jobs, reject_code=reject_code, until_empty=until_empty)
 
     ask(invocation, run)

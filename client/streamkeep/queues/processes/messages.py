@@ -19,6 +19,7 @@ from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
 from streamkeep.queues.letters import error_message
 from streamkeep.queues.results import UnusableResult, deciding_error
+from streamkeep.queues.tracebacks import set_traceback, traceback_of
 from streamkeep_common.errors import LeaseLostError
 from streamkeep_common.limits import KIB, MIB
 
@@ -68,6 +69,8 @@ class Report(NamedTuple):
     message: str = ""
     after_ms: int | None = None
     trace: str = ""
+    letter_trace: str = ""
+    """The shorter traceback for a dead letter."""
     is_request: bool = False
     """The handler is still running, and waits until this outcome is stored."""
     is_last: bool = False
@@ -82,7 +85,8 @@ class Report(NamedTuple):
         after_ms = outcome.after_ms if isinstance(outcome, Retry | Postpone) else None
         trace = "" if kind else "".join(traceback.format_exception(outcome))[-_MAX_TEXT:]
         message = error_message(outcome)[:_MAX_TEXT]
-        return cls(kind, type(outcome).__name__, message, None if after_ms is None else int(after_ms), trace)
+        letter_trace = "" if isinstance(outcome, Postpone) else traceback_of(outcome)
+        return cls(kind, type(outcome).__name__, message, after_ms and int(after_ms), trace, letter_trace)
 
     def encode(self) -> bytes:
         return json.dumps(self).encode()
@@ -98,6 +102,7 @@ class Report(NamedTuple):
         if kind.__name__ != self.type_name:
             kind = type(self.type_name, (kind,), {"__module__": "builtins"})
         error: Exception = kind(self.message, **delay)
+        set_traceback(error, self.letter_trace)
         if self.trace:
             error.add_note(f"In the child process:\n{self.trace.rstrip()}")
         return error

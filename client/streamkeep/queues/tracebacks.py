@@ -1,0 +1,31 @@
+"""Formats the traceback of a job's error for its dead letter. This module performs no I/O."""
+
+from __future__ import annotations
+
+from traceback import format_exception
+
+from streamkeep._topics.dead_letters import MAX_FACT_CHARACTERS
+
+_PART_CHARACTERS = 1_000
+"""A frame or a message is cut to this length, so that a long message does not displace the frames."""
+_OF_CHILD = "_streamkeep_traceback"
+
+
+def traceback_of(error: BaseException) -> str:
+    """Return the end of the traceback, without local variables, or "" if nothing was raised."""
+    if (of_child := error.__dict__.get(_OF_CHILD)) is not None:
+        return str(of_child)
+    if error.__traceback__ is None and error.__cause__ is None:
+        return ""
+    text = "".join(
+        part if len(part) <= _PART_CHARACTERS else f"{part[:_PART_CHARACTERS]}...\n"
+        for part in format_exception(error)
+    )
+    if len(text) <= MAX_FACT_CHARACTERS:
+        return text
+    return "...\n" + text[4 - MAX_FACT_CHARACTERS :].partition("\n")[2]
+
+
+def set_traceback(error: BaseException, text: str) -> None:
+    """Give an error that stands for one in a child process the result of `traceback_of` there."""
+    error.__dict__[_OF_CHILD] = text
