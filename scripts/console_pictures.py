@@ -32,7 +32,7 @@ PAGES = {
     "groups": "/groups",
     "group": "/group?name=billing",
     "queues": "/queues",
-    "queue": "/queue?name=invoicing",
+    "queue": "/queue?name=invoicing&letter=0",
     "transactions": "/transactions",
     "connectors": "/connectors",
     "streams": "/streams",

@@ -95,6 +95,10 @@ class History:
         for ring in (self._hour, self._day):
             ring.record(values, since_s, now_s)
 
+    def latest(self, keys: Iterable[Key]) -> float | None:
+        """Return the sum of the series in `keys` at the latest sample, if it is known."""
+        return next(iter(self._hour.total(keys, self._hour.step_s)), None)
+
     def ring(self, span_s: int) -> Ring:
         """Return the ring buffer with the shortest time steps that still covers the last `span_s` seconds."""
         return self._hour if span_s <= self._hour.step_s * self._hour.size else self._day

@@ -20,6 +20,7 @@ from streamctl.reports.unseen import unseen_problems
 from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.errors import AuthorizationFailedError
+from streamkeep_common.queues import PROTOCOL_TYPE
 from streamkeep_common.topics import INTERNAL_PREFIX
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -117,7 +118,10 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     running = [each.group for each in listed if each.members]
     infos = (await admin.describe_groups(running)).succeeded if running else {}
     commits = (await admin.list_group_offsets([each.group for each in listed])).succeeded
-    queues = await _share_queues(cluster, listed)
+    described = await describe_queues(
+        cluster, [it.group for it in listed if it.protocol_type == PROTOCOL_TYPE]
+    )
+    queues = _share_queues(listed, described)
     counts = {topic.name: len(topic.partitions) for topic in reading.state.topics}
     views = [
         _view(
@@ -136,14 +140,17 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
         else it
         for it in await _without_trailing_markers(cluster, views, reading)
     ]
-    return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits))
+    return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits), queues=described)
 
 
-async def _share_queues(cluster: Cluster, listed: Sequence[GroupListing]) -> dict[str, list[QueueInfo]]:
+def _share_queues(
+    listed: Sequence[GroupListing], described: Sequence[QueueInfo]
+) -> dict[str, list[QueueInfo]]:
     """Return the queues of each share group."""
     queues: dict[str, list[QueueInfo]] = {each.group: [] for each in listed if is_share_group(each)}
-    for info in await describe_queues(cluster, [each.group for each in listed if each.share_group in queues]):
-        queues[info.definition.share_group].append(info)
+    for info in described:
+        if info.definition.share_group in queues:
+            queues[info.definition.share_group].append(info)
     return queues
 
 

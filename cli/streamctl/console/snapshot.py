@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from streamctl.console.history import DISK, LAG, RATE, History
+from streamctl.console.queue_series import QueueSeries
 from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
@@ -21,6 +22,7 @@ from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep_common.mirroring import actual_gap, skipped_offsets
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
+from streamkeep_proto.v1.queues_pb2 import QueueInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
 MIN_INTERVAL_S = 1.0
@@ -37,7 +39,7 @@ class Reading:
 
     `leaders` has the leader replica's state for each partition whose leader responded. `overdue` has the
     groups with unread records that are older than a minute, each with the reason why it is stuck, if it is.
-    `groups_error` says why the groups could not be read.
+    `groups_error` says why the groups and queues could not be read.
     """
 
     time_s: float
@@ -46,6 +48,7 @@ class Reading:
     groups: Sequence[GroupView] = ()
     overdue: Mapping[str, str] = field(default_factory=dict)
     groups_error: str = ""
+    queues: Sequence[QueueInfo] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +168,7 @@ class Summarizer:
     def __init__(self) -> None:
         self.history = History()
         self._latest = Snapshot(0.0)
+        self._queues = QueueSeries()
         self._ends_s: float | None = None
         self._ends: dict[tuple[bytes, int], int] = {}
         self._progress: deque[tuple[float, dict[str, tuple[int, int]]]] = deque()
@@ -177,6 +181,7 @@ class Summarizer:
         """Record that a poll of the cluster failed, so that no rate is computed across the outage."""
         self._ends_s, self._ends = None, {}
         self._progress.clear()
+        self._queues.interrupt()
 
     def add(self, reading: Reading) -> Snapshot:
         now_s = reading.time_s
@@ -199,7 +204,7 @@ class Summarizer:
             state.tier if isinstance(state.tier, TierStatus) else None,
         )
         if is_due:
-            self._record(since_s)
+            self._record(reading, since_s)
         return self._latest
 
     def _latest_rates(self) -> dict[str, float]:
@@ -253,9 +258,10 @@ class Summarizer:
         seconds, produced, growth = (last - first for first, last in zip(known[0], known[-1], strict=True))
         return Rates(max(0, produced) / seconds, max(0, produced - growth) / seconds, known[-1][2])
 
-    def _record(self, since_s: float) -> None:
-        topics, groups = self._latest.topics, self._latest.groups
+    def _record(self, reading: Reading, since_s: float) -> None:
+        topics, groups, seconds = self._latest.topics, self._latest.groups, reading.time_s - since_s
         values = {
+            **(self._queues.unknown() if reading.groups_error else self._queues.add(reading.queues, seconds)),
             **{(RATE, name): topic.rate for name, topic in topics.items()},
             **{(DISK, name): topic.disk_bytes for name, topic in topics.items()},
             **{(LAG, name): group.lag for name, group in groups.items()},

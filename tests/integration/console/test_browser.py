@@ -380,6 +380,38 @@ def test_a_queue_can_be_paused_resumed_and_redriven_on_a_phone(page, cluster):
         admin.delete_queue("invoicing")
 
 
+def test_a_dead_letter_is_shown_as_text_and_handled_with_the_earlier_ones(page, cluster):
+    def fail(job):
+        raise ValueError(job.value.decode())
+
+    cluster.create_topic("mails", partitions=1)
+    with blocking.Producer(cluster.bootstrap) as producer:
+        producer.send_many("mails", [f"{MARKUP} {number}".encode() for number in range(103)]).result()
+    with blocking.QueueConsumer(cluster.bootstrap, "mails", queue="mailing", max_failures=1) as worker:
+        worker.run(fail, until="empty")
+    with blocking.Admin(cluster.bootstrap) as admin:
+        wait_until(lambda: admin.describe_queue("mailing").dead == 103)
+        page.goto("/queue?name=mailing")
+        expect(page.locator(".chart canvas")).to_have_count(2)
+        page.get_by_role("link", name="1", exact=True).click()
+        value, traceback = page.locator("#letter pre").first, page.locator("#letter pre").last
+        expect(value).to_have_text(f"{MARKUP} 1")
+        expect(traceback).to_contain_text("raise ValueError(job.value.decode())")
+        expect(traceback).to_contain_text(f"ValueError: {MARKUP} 1")
+        assert page.locator("main img").count() == 0
+        submit(page, "Discard up to here", "Discard")
+        expect(page.locator("main")).to_contain_text("Discarded 2 dead letters.")
+        page.get_by_role("link", name="Later letters").click()
+        expect(page.get_by_role("link", name="102", exact=True)).to_be_visible()
+        page.goto("/queue?name=mailing&letter=4")
+        submit(page, "Redrive up to here", "Redrive")
+        expect(page.locator("main")).to_contain_text("Redriving 3 dead letters.")
+        assert admin.describe_queue("mailing").dead == 98
+        page.goto("/queue?name=mailing&letter=4")
+        expect(page.locator("main")).to_contain_text("There is no dead letter at offset 4")
+        admin.delete_queue("mailing")
+
+
 def test_a_mirror_link_shows_its_topics_its_problems_and_that_it_has_stopped(page, cluster, running):
     page.set_viewport_size({"width": 390, "height": 800})
     with testing.Cluster(processes=True) as source, blocking.Admin(cluster.bootstrap) as admin:

@@ -83,6 +83,7 @@ CASES = {
     "POST /queue/pause": Case("reader operator admin", "name=shop-jobs"),
     "POST /queue/resume": Case("reader operator admin", "name=shop-jobs"),
     "POST /queue/redrive": Case("reader operator admin", "name=shop-jobs"),
+    "POST /queue/discard": Case("reader operator admin", "name=shop-jobs&until=0"),
     "GET /transactions": Case(EVERYONE),
     "POST /transactions/abort": Case("", "id=shop-none&transaction=1-0-1"),
     "POST /transactions/abort-hanging": Case("", f"topic=shop&{RECORD}"),

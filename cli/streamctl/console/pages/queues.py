@@ -1,17 +1,28 @@
-"""The console's pages for work queues: show jobs and workers, pause queues, and redeliver dead letters."""
+"""The console's pages for work queues: show jobs, workers and dead letters, pause, redrive and discard."""
 
 from __future__ import annotations
 
-from streamctl.console.listing import Grid, Shown, topic_url, url
+from collections.abc import Iterable
+
+from streamctl.console.charts import Chart, history_chart
+from streamctl.console.codecs import AUTO
+from streamctl.console.listing import Grid, Shown, rate_text, url
+from streamctl.console.queue_series import OUTCOMES, STATES, series_key
+from streamctl.console.records.decoding import Decoder
+from streamctl.console.records.text import formats_of, formatted, preview, whole_text
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
 from streamctl.reports import queues as reports
 from streamctl.reports.table import Table
 from streamctl.text import counted
+from streamkeep import Record
 from streamkeep.errors import AuthorizationFailedError
+from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 MAX_LETTERS = 100
+MAX_SHOWN_BYTES = 16 << 10
+"""How much of a letter's key, value or traceback the queue's page shows. Its record's page has the rest."""
 
 section = Section("Queues", "/queues", "M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3")
 
@@ -29,33 +40,99 @@ async def queues(visit: Visit) -> Values:
 async def queue(visit: Visit) -> Values:
     name = visit.required("name")
     view = await reports.describe_queue(visit.cluster, name)
+    letters: list[reports.DeadLetter] = []
     try:
-        letters = await reports.dead_letters(visit.cluster, name, MAX_LETTERS) if view.info.dead else []
+        letters, letter = await _listed_letters(visit, view.info), await _chosen_letter(visit, view.info)
     except AuthorizationFailedError as error:
         visit.notes.append(f"the dead letters cannot be shown: {error.message}")
-        letters = []
+        letter = None
+    definition, totals = _split(reports.definition_table(view.info), "EXPIRED")
     return {
         "name": name,
         "info": view.info,
         "findings": list(reports.findings(view)),
+        "charts": _charts(visit, view.info),
         "summary": visit.listing(reports.summary_table([view.info]), "summary"),
-        "definition": visit.listing(reports.definition_table(view.info), "definition"),
+        "totals": visit.listing(totals, "totals"),
+        "definition": visit.listing(definition, "definition"),
         "partitions": visit.listing(reports.partitions_table(view.info), "partitions"),
         "workers": visit.listing(reports.workers_table(view.info), "workers"),
         "jobs": visit.listing(reports.jobs_table(view), "jobs"),
-        "letters": visit.listing(
-            _linked(reports.letters_table(letters), view.info.definition.dead_letters), "letters"
-        ),
+        "letters": visit.listing(_linked(visit, letters[:MAX_LETTERS]), "letters"),
+        "later_letters": visit.here(start=letters[-1].offset) if len(letters) > MAX_LETTERS else "",
+        "letter": letter,
     }
 
 
-def _linked(letters: Table, topic: str) -> Grid:
-    """Make each dead letter's offset, which is its first cell, a link to its record."""
-    rows = [
-        (Shown(str(at), int(str(at)), href=topic_url(topic, "record", partition=0, offset=at)), *rest)
-        for at, *rest in letters.rows
+def _split(table: Table, column: str) -> tuple[Table, Table]:
+    """Return the part of a table that is to the left of `column`, and the rest."""
+    at = table.columns.index(column)
+    return (
+        Table(table.columns[:at], [row[:at] for row in table.rows]),
+        Table(table.columns[at:], [row[at:] for row in table.rows]),
+    )
+
+
+def _charts(visit: Visit, info: QueueInfo) -> list[Chart]:
+    history = visit.console.sampler.history
+
+    def chart(title: str, figure: str, lines: Iterable[str]) -> Chart:
+        keys = {line: [series_key(line, info.queue)] for line in lines}
+        return history_chart(history, visit.text("span"), title, figure, keys)
+
+    unfinished = sum(getattr(info, state) for states in STATES.values() for state in states)
+    rate = history.latest(series_key(line, info.queue) for line in OUTCOMES)
+    return [
+        chart("Unfinished jobs", f"{unfinished:,}", STATES),
+        chart("Outcomes per second", rate_text(rate), OUTCOMES),
     ]
-    return Grid(letters.columns, rows, letters.optional)
+
+
+async def _listed_letters(visit: Visit, info: QueueInfo) -> list[reports.DeadLetter]:
+    """Return one page of letters, and the first of the next page."""
+    if not info.dead:
+        return []
+    start = visit.number("start") or 0
+    return await reports.read_letters(
+        visit.cluster, info, reports.dead_letter_of, limit=MAX_LETTERS + 1, start=start
+    )
+
+
+def _linked(visit: Visit, letters: list[reports.DeadLetter]) -> Grid:
+    """Make each dead letter's offset, which is its first cell, a link that shows the letter."""
+    table = reports.letters_table(letters)
+    rows = [
+        (Shown(str(each.offset), each.offset, href=f"{visit.here(letter=each.offset)}#letter"), *row[1:])
+        for each, row in zip(letters, table.rows, strict=True)
+    ]
+    return Grid(table.columns, rows, table.optional)
+
+
+async def _chosen_letter(visit: Visit, info: QueueInfo) -> Values | None:
+    if (offset := visit.number("letter")) is None:
+        return None
+    found = await reports.read_letters(visit.cluster, info, lambda record: record, limit=1, start=offset)
+    if found and found[0].offset == offset:
+        return await _letter_values(visit, found[0])
+    visit.notes.append(f"there is no dead letter at offset {offset}; it may have been redriven or discarded")
+    return None
+
+
+async def _letter_values(visit: Visit, record: Record) -> Values:
+    decoder = Decoder(visit.console.options.registry, visit.cluster.client.clock)
+    (key,) = await decoder.decoded([record.key], "key", AUTO)
+    (value,) = await decoder.decoded([record.value], "value", AUTO)
+    visit.notes.extend(decoder.notes())
+    headers, data = dict(record.headers), value or b""
+    form = next(each for each in formats_of(data) if each != "json" or len(data) <= MAX_SHOWN_BYTES)
+    return {
+        "facts": reports.dead_letter_of(record),
+        "id": preview(headers.get("error.id")),
+        "key": preview(key),
+        "tokens": formatted(data[:MAX_SHOWN_BYTES], form)[0] if data else [],
+        "is_cut": len(data) > MAX_SHOWN_BYTES,
+        "traceback": whole_text(headers.get("error.traceback", b"")[-MAX_SHOWN_BYTES:]),
+    }
 
 
 @section.action("/queue/pause")
@@ -75,5 +152,12 @@ async def resume(visit: Visit) -> Done:
 @section.action("/queue/redrive")
 async def redrive(visit: Visit) -> Done:
     name = visit.required("name")
-    count = await visit.cluster.admin.redrive_queue(name)
+    count = await visit.cluster.admin.redrive_queue(name, until=visit.number("until"))
     return Done(f"Redriving {counted(count, 'dead letter')}.", url("/queue", name=name))
+
+
+@section.action("/queue/discard")
+async def discard(visit: Visit) -> Done:
+    name = visit.required("name")
+    count = await visit.cluster.admin.discard_dead_letters(name, until=visit.required_number("until"))
+    return Done(f"Discarded {counted(count, 'dead letter')}.", url("/queue", name=name))
