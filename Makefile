@@ -14,7 +14,7 @@ list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); prin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	test-sdk test-postgres test-bucket released-tests clean
+	test-sdk test-postgres test-django test-bucket released-tests clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -110,7 +110,12 @@ endif
 POSTGRES_TESTS := $(patsubst %,tests/connectors/postgres/test_%.py,kills rows types snapshots slots advice drift verify migrations)
 test-postgres: setup ## Run most tests of the PostgreSQL connectors; needs micromamba
 	tests/connectors/servers.sh postgresql
-	WRITE_SECONDS=7 $(BIN)/pytest -n 2 --dist worksteal -q $(POSTGRES_TESTS) tests/connectors/test_django.py
+	WRITE_SECONDS=7 $(BIN)/pytest -n 2 --dist worksteal -q $(POSTGRES_TESTS)
+
+test-django: setup ## Test the backend for django.tasks on a Python that Django 6 supports; needs micromamba
+	tests/connectors/servers.sh postgresql
+	tests/support/django.sh
+	.servers/django/bin/pytest -n 2 --dist worksteal -q tests/connectors/test_django.py tests/integration/frameworks/test_django_tasks.py
 
 test-bucket: setup ## Check the bucket contract on MinIO; needs micromamba
 	tests/connectors/servers.sh

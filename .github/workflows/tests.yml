@@ -38,7 +38,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        goal: [kafka-tools, test-postgres, test-bucket, trial NAME=benchmarks]
+        goal: [kafka-tools, test-postgres, test-django, test-bucket, trial NAME=benchmarks]
     steps:
       - uses: actions/checkout@v5
         with:

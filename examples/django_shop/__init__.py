@@ -1,1 +1,1 @@
-"""A Django shop whose orders are billed by a queue's worker. docs/guides/django.md shows how to run it."""
+"""A Django shop whose orders are billed by a task. docs/guides/django.md shows how to run it."""

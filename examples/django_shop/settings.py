@@ -2,7 +2,12 @@
 
 import os
 
-STREAMKEEP_BOOTSTRAP = os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101")
+TASKS = {
+    "default": {
+        "BACKEND": "streamkeep_django.TaskBackend",
+        "OPTIONS": {"bootstrap": os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101")},
+    }
+}
 
 if name := os.environ.get("PGDATABASE"):
     _database: dict[str, object] = {"ENGINE": "django.db.backends.postgresql", "NAME": name}
@@ -11,7 +16,7 @@ else:
 # A worker keeps its connection between jobs, so it must notice when the database has dropped it.
 DATABASES = {"default": _database | {"CONN_MAX_AGE": 600, "CONN_HEALTH_CHECKS": True}}
 
-INSTALLED_APPS = ["examples.django_shop"]
+INSTALLED_APPS = ["examples.django_shop", "streamkeep_django"]
 ROOT_URLCONF = "examples.django_shop.web"
 ALLOWED_HOSTS = ["localhost", "127.0.0.1"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

@@ -1,10 +1,14 @@
 """The Django example on PostgreSQL, while its processes are killed and its connections are dropped."""
 
+import pytest
+
 from streamkeep.blocking import Admin
 from tests.connectors.postgres_server import PASSWORD
 from tests.support.web_services import kill_a_worker, service_of, stop_as_systemd, until
 
-BILL = ".venv/bin/python -m examples.django_shop.manage bill"
+pytest.importorskip("django.tasks", reason="Django 6 needs Python 3.12; `make test-django` installs one")
+
+BILL = ".venv/bin/python -m examples.django_shop.manage streamkeep_worker --processes 2"
 
 
 def test_every_order_that_was_accepted_is_billed(db, tmp_path, monkeypatch):
@@ -35,6 +39,6 @@ def test_every_order_that_was_accepted_is_billed(db, tmp_path, monkeypatch):
             stop_as_systemd(server, worker)
         service.typist.shell(f"{BILL} --until-empty")
         with Admin(service.typist.bootstrap) as admin:
-            assert admin.describe_queue("billing").dead == 0
+            assert admin.describe_queue("tasks.default").dead == 0
     assert {each["order"]: cents for cents, each in load.answers.items()}.items() <= invoices().items()
     assert invoices().items() <= dict(db.sql("select id, cents from django_shop_order")).items()

@@ -1,4 +1,4 @@
-"""The example applications on their real frameworks. tests/connectors/test_django.py adds PostgreSQL."""
+"""The example applications on Flask and FastAPI."""
 
 import sqlite3
 from collections import Counter
@@ -13,12 +13,6 @@ from tests.support.web_services import kill_a_worker, service_of, stop_as_system
 pytestmark = pytest.mark.process
 
 STARTED = "Application startup complete"
-
-
-def test_the_django_guide_prints_what_it_shows(tmp_path):
-    with service_of("docs/guides/django.md", tmp_path) as service:
-        service.serve("Booting worker")
-        service.follow_guide()
 
 
 def test_flask_bills_exactly_the_orders_that_it_accepts_through_kills_and_a_stop(tmp_path):

@@ -1,0 +1,75 @@
+"""The command `manage.py streamkeep_worker`."""
+
+from __future__ import annotations
+
+import logging
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+from django.tasks import task_backends
+
+from streamkeep import StreamkeepError
+from streamkeep_django.backend import TaskBackend
+from streamkeep_django.worker import TaskHandler, like_a_request, load_tasks
+
+_LEVELS = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEBUG)
+"""By the value of --verbosity."""
+
+
+class Command(BaseCommand):
+    help = "Run the tasks of one queue, until SIGTERM or Ctrl-C. Running tasks then have 25 s to finish."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        parser.add_argument(
+            "--queue", default="default", help="Django's name of the queue (default: default)"
+        )
+        parser.add_argument("--backend", default="default", help="the key in TASKS (default: default)")
+        slots = parser.add_mutually_exclusive_group()
+        slots.add_argument(
+            "--concurrency", type=int, default=1, help="run this many tasks at once, in threads"
+        )
+        slots.add_argument("--processes", type=int, help="run CPU-bound tasks in this many child processes")
+        parser.add_argument("--max-jobs-per-process", type=int, help="replace a child after this many tasks")
+        parser.add_argument(
+            "--until-empty",
+            action="store_const",
+            const="empty",
+            dest="until",
+            help="exit once no task is unread, running or waiting",
+        )
+
+    def handle(self, *_: object, queue: str, backend: str, verbosity: int, **options: Any) -> None:
+        chosen = _backend(backend, queue)
+        _show_log(_LEVELS[verbosity])
+        tasks = load_tasks()
+        if verbosity:
+            self.stderr.write(f"Tasks: {', '.join(sorted(tasks)) or 'none'}", style_func=str)
+        limits = {
+            name: options[name] for name in ("concurrency", "processes", "max_jobs_per_process", "until")
+        }
+        try:
+            with chosen.consumer(queue) as worker:
+                worker.run(
+                    TaskHandler(queue, backend), initializer=load_tasks, around=like_a_request, **limits
+                )
+        except (StreamkeepError, ValueError) as error:
+            raise CommandError(error) from error
+
+
+def _backend(alias: str, queue_name: str) -> TaskBackend:
+    if alias not in task_backends or not isinstance(backend := task_backends[alias], TaskBackend):
+        raise CommandError(f"TASKS[{alias!r}]['BACKEND'] must be 'streamkeep_django.TaskBackend'")
+    if backend.queues and queue_name not in backend.queues:
+        known = ", ".join(sorted(backend.queues))
+        raise CommandError(f"TASKS[{alias!r}]['QUEUES'] has no queue {queue_name!r}; it has {known}")
+    return backend
+
+
+def _show_log(level: int) -> None:
+    """Print the worker's messages, unless the project's LOGGING handles them."""
+    if not (logger := logging.getLogger("streamkeep")).hasHandlers():
+        handler = logging.StreamHandler()
+        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+        logger.addHandler(handler)
+        logger.setLevel(level)

@@ -1,0 +1,123 @@
+"""Runs the task that a job names, as Django's signals and database connections expect."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import cache
+from importlib import import_module
+from traceback import format_exception
+from typing import Any
+
+import django
+from django.apps import apps
+from django.conf import settings
+from django.core.cache import caches
+from django.db import close_old_connections, reset_queries
+from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, task_backends
+from django.tasks.base import TaskError
+from django.tasks.signals import task_finished, task_started
+from django.utils import timezone
+from django.utils.module_loading import autodiscover_modules
+
+from streamkeep.blocking import Job, Postpone, Reject
+from streamkeep_django.backend import TaskBackend
+from streamkeep_django.calls import Call
+
+
+@cache
+def load_tasks() -> dict[str, Task]:
+    """Import each application's `tasks` module and the URLconf, and return all tasks that exist then.
+
+    Only these can run, because importing what a record names would run code of the sender's choice.
+    """
+    if not apps.ready:  # A child process starts without Django.
+        django.setup()
+    autodiscover_modules("tasks")
+    if urlconf := getattr(settings, "ROOT_URLCONF", None):
+        import_module(urlconf)
+    namespaces = [getattr(module, "__dict__", {}) for module in list(sys.modules.values())]
+    # `isinstance` would evaluate lazy objects.
+    found = [each for names in namespaces for each in list(names.values()) if issubclass(type(each), Task)]
+    return {each.module_path: each for each in found}
+
+
+@contextmanager
+def like_a_request(_job: Job) -> Iterator[None]:
+    """Discard connections that are broken or too old, as Django does around each request."""
+    reset_queries()
+    close_old_connections()
+    try:
+        yield
+    finally:
+        close_old_connections()
+        caches.close_all()
+
+
+@dataclass(frozen=True, slots=True)
+class TaskHandler:
+    """The handler for the jobs of one of Django's queue names. A task that raises is retried."""
+
+    queue_name: str = "default"
+    backend: str = "default"
+
+    def __call__(self, job: Job) -> object:
+        backend = task_backends[self.backend]
+        result = self._started(backend, job)
+        task, sender = result.task, type(backend)
+        context = [TaskContext(task_result=result)] if task.takes_context else []
+        task_started.send(sender, task_result=result)
+        try:
+            value = task.call(*context, *result.args, **result.kwargs)
+        except BaseException as error:
+            task_finished.send(sender, task_result=_failed(result, error))
+            raise
+        task_finished.send(sender, task_result=_succeeded(result, value))
+        return value  # The worker fails a task that returns work which has not run, such as a generator.
+
+    def _started(self, backend: TaskBackend, job: Job) -> TaskResult:
+        try:
+            call = Call.decode(job.value or b"")
+        except ValueError as error:
+            raise Reject(f"the record is not a call of a task: {error}") from None
+        if (task := load_tasks().get(call.task)) is None:
+            # It is retried, because a deployment may have reached the sender before this worker.
+            raise LookupError(
+                f"this worker has no task {call.task[:200]!r}; it loads those that an application's tasks.py "
+                "or the URLconf imports"
+            )
+        now = timezone.now()
+        task = replace(task, backend=self.backend, queue_name=self.queue_name, priority=0, run_after=None)
+        return replace(
+            backend.result(task, call),
+            status=TaskResultStatus.RUNNING,
+            enqueued_at=_django_time(job.timestamp_ms),
+            started_at=now,
+            last_attempted_at=now,
+            # Django counts attempts by these, but a job does not record its earlier workers.
+            worker_ids=["unknown"] * (job.delivery_count - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
+        )
+
+
+def _succeeded(result: TaskResult, value: Any) -> TaskResult:
+    result = replace(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
+    object.__setattr__(result, "_return_value", value)  # Django's own backends have no other way either.
+    return result
+
+
+def _failed(result: TaskResult, error: BaseException) -> TaskResult:
+    if isinstance(error, Postpone):
+        return replace(result, status=TaskResultStatus.READY)
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    errors = [TaskError(exception_class_path=path, traceback="".join(format_exception(error)))]
+    return replace(result, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=errors)
+
+
+def _django_time(timestamp_ms: int) -> datetime:
+    """Return a time that is aware or naive, as `timezone.now()` is."""
+    return datetime.fromtimestamp(timestamp_ms / 1_000, UTC if settings.USE_TZ else None)

@@ -1,0 +1,55 @@
+"""Tasks that write what they and Django's signals see to the file `events`."""
+
+import asyncio
+import json
+from pathlib import Path
+
+from django.tasks import signals, task
+from django.utils import timezone
+
+from streamkeep.blocking import Reject
+
+
+def note(*event):
+    with Path("events").open("a") as file:
+        file.write(json.dumps(event) + "\n")
+
+
+def note_signal(signal, task_result, **_):
+    name = next(name for name, each in vars(signals).items() if each is signal)
+    errors = [each.exception_class_path for each in task_result.errors]
+    value = task_result.return_value if task_result.status == "SUCCESSFUL" else None
+    facts = task_result.task.queue_name, task_result.args, task_result.kwargs, task_result.attempts
+    note(name, task_result.task.name, task_result.status, *facts, errors, value)
+
+
+for each in (signals.task_enqueued, signals.task_started, signals.task_finished):
+    each.connect(note_signal)
+
+
+@task
+def echo(*args, **kwargs):
+    return [args, kwargs]
+
+
+@task
+async def echo_later(value):
+    await asyncio.sleep(0)
+    return value
+
+
+@task
+def refuse():
+    raise Reject("no")
+
+
+@task(takes_context=True)
+def succeed_at(context, attempt):
+    note("attempt", context.task_result.id, context.attempt)
+    if context.attempt < attempt:
+        raise ValueError("not yet")
+
+
+@task(queue_name="mail")
+def note_time(due_s):
+    note("time", timezone.now().timestamp() - due_s)

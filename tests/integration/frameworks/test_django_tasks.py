@@ -1,0 +1,164 @@
+"""The backend for `django.tasks`, beside Django's own immediate backend. `make test-django` runs these."""
+
+import json
+import os
+import subprocess
+import sys
+import uuid
+from pathlib import Path
+
+import pytest
+
+from streamkeep import blocking
+from streamkeep.testing import Cluster
+from tests.support.documents import ROOT, TIMEOUT_S, blocks
+from tests.support.web_services import service_of
+
+pytest.importorskip("django.tasks", reason="Django 6 needs Python 3.12; `make test-django` installs one")
+pytestmark = pytest.mark.process
+
+IMMEDIATE = "django.tasks.backends.immediate.ImmediateBackend"
+
+
+class Project:
+    """`task_project`, with topics of its own."""
+
+    def __init__(self, cluster, home):
+        self.cluster, self.home, self.prefix = cluster, home, f"{uuid.uuid4().hex[:8]}."
+        worker = {"backoff_ms": 10, "max_failures": 3}
+        self.settings = {"OPTIONS": {"bootstrap": cluster.bootstrap, "prefix": self.prefix, "worker": worker}}
+        for name in ("default", "mail"):
+            cluster.create_topic(self.prefix + name, partitions=1)
+
+    def manage(self, *arguments, status=0, **settings):
+        variables = {
+            "PROJECT": json.dumps(self.settings | settings),
+            "PYTHONPATH": str(Path(__file__).parent),
+            "DJANGO_SETTINGS_MODULE": "task_project.settings",
+        }
+        command = [sys.executable, "-W", "error::ResourceWarning", "-m", "django", *arguments]
+        options = {"cwd": self.home, "env": os.environ | variables, "timeout": TIMEOUT_S, "text": True}
+        done = subprocess.run(command, capture_output=True, check=False, **options)
+        assert done.returncode == status and "ResourceWarning" not in done.stderr, done.stderr
+        return done.stdout + done.stderr
+
+    def run(self, program, **options):
+        return self.manage("shell", "-v0", "-c", f"from task_project.tasks import *\n{program}", **options)
+
+    def work(self, *flags, **options):
+        return self.manage("streamkeep_worker", "--until-empty", *flags, **options)
+
+    def take_events(self, *kinds):
+        events = list(map(json.loads, (self.home / "events").read_text().splitlines()))
+        (self.home / "events").unlink()
+        return [each for each in events if not kinds or each[0] in kinds]
+
+    def letters(self):
+        return [dict(each.headers) for each in self.cluster.records(f"{self.prefix}default.dead")]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(processes=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def project(cluster, tmp_path):
+    return Project(cluster, tmp_path)
+
+
+def test_the_guide_prints_what_it_shows(tmp_path):
+    with service_of("docs/guides/django.md", tmp_path) as service:
+        service.serve("Booting worker")
+        service.follow_guide()
+
+
+def test_the_tests_of_the_example_pass_and_leave_the_real_database_alone(tmp_path):
+    command = [sys.executable, "-m", "examples.django_shop.manage", "test", "examples.django_shop.tests"]
+    variables = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 and "Ran 1 test" in done.stderr, done.stderr
+    assert not list(tmp_path.iterdir())
+    (shown,) = (each.text for each in blocks("docs/guides/django.md") if each.title == "tests.py")
+    assert (ROOT / "examples/django_shop/tests.py").read_text().endswith(shown)
+
+
+@pytest.mark.parametrize("flags", [["--concurrency=2"], ["--processes=1"]])
+def test_tasks_and_signals_see_what_they_do_with_the_immediate_backend(project, flags):
+    calls = """
+echo.enqueue(1, 2.5, 2**70, None, (True, "é\\ud83d"), b"text", task={"a": []})
+import asyncio; asyncio.run(echo_later.aenqueue("awaited"))
+refuse.enqueue()
+"""
+    project.run(calls, BACKEND=IMMEDIATE)
+    expected = sorted(project.take_events(), key=str)
+    project.run(calls)
+    project.work(*flags)
+    assert len(expected) == 9
+    assert sorted(project.take_events(), key=str) == expected
+    assert [each["error.cause"] for each in project.letters()] == [b"rejected"]
+
+
+def test_a_task_that_raises_is_retried_under_its_id_and_then_becomes_a_dead_letter(project):
+    lucky, unlucky = project.run("for n in (2, 9): print(succeed_at.enqueue(n).id)").split()
+    project.work()
+    attempts = [(lucky, 1), (lucky, 2), (unlucky, 1), (unlucky, 2), (unlucky, 3)]
+    assert sorted(tuple(each[1:]) for each in project.take_events("attempt")) == sorted(attempts)
+    (letter,) = project.letters()
+    assert b'raise ValueError("not yet")' in letter["error.traceback"]
+
+
+@pytest.mark.parametrize("use_tz", [True, False])
+def test_a_task_runs_in_its_queue_and_not_before_its_time(project, use_tz):
+    program = """
+from datetime import timedelta
+due = timezone.now() + timedelta(seconds=4)
+note_time.using(run_after=due).enqueue(due.timestamp())
+echo.enqueue()
+"""
+    project.run(program, USE_TZ=use_tz)
+    project.work("--queue", "mail", USE_TZ=use_tz)
+    time, finished = project.take_events("time", "task_finished")
+    assert time[1] >= 0
+    assert finished[1:4] == ["note_time", "SUCCESSFUL", "mail"]
+
+
+def test_the_worker_imports_and_calls_nothing_that_only_a_record_names(project):
+    names = ("task_project.unloaded.hidden", "task_project.tasks.note")
+    calls = [json.dumps({"id": "1", "task": each, "args": [], "kwargs": {}}).encode() for each in names]
+    with blocking.Producer(project.cluster.bootstrap) as producer:
+        garbage = [b"", b"\xff", b"[" * 100_000, b'{"id": "1", "task": "a", "args": "ab", "kwargs": {}}']
+        producer.send_many(f"{project.prefix}default", calls + garbage).result()
+    project.work()
+    assert not list(project.home.iterdir())
+    assert sorted(each["error.type"] for each in project.letters()) == [b"LookupError"] * 2 + [b"Reject"] * 4
+
+
+def test_what_the_backend_cannot_do_is_refused_before_anything_is_stored(project):
+    program = """
+from datetime import timedelta
+late = echo.using(run_after=timezone.now() + timedelta(days=30))
+lacking = lambda: echo.using(priority=1), lambda: echo.get_result("1")
+for attempt in (*lacking, lambda: echo.enqueue({1}), late.enqueue):
+    try:
+        attempt()
+    except Exception as error:
+        print(repr(error))
+"""
+    refusals = project.run(program).splitlines()
+    for refusal, words in zip(refusals, ("priority", "results", "set", "retention_ms"), strict=True):
+        assert words in refusal
+    assert project.cluster.records(f"{project.prefix}default") == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "settings", "words"),
+    [
+        (["--queue", "mails"], {}, "has no queue 'mails'; it has default, mail"),
+        ([], {"BACKEND": IMMEDIATE}, "must be 'streamkeep_django.TaskBackend'"),
+        ([], {"OPTIONS": {"bootstrap": "x:1", "prefixes": ""}}, "OPTIONS'] is invalid"),
+    ],
+)
+def test_a_worker_with_wrong_settings_says_which(project, flags, settings, words):
+    assert words in project.work(*flags, status=1, **settings)
