@@ -327,9 +327,16 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
         "findings": ["text"],
     },
     "queue dead": [
-        {"offset": "number", "origin": "text?", "cause": "text?", "deliveries": "number?", "error": "text?"}
+        {
+            "offset": "number",
+            "origin": "text?",
+            "cause": "text?",
+            "deliveries": "number?",
+            "error": "text?",
+            "traceback": "text?",
+        }
     ],
-    **{f"queue {verb}": {"queue": "text"} for verb in ("create", "pause", "resume", "delete")},
+    **{f"queue {verb}": {"queue": "text"} for verb in ("create", "alter", "pause", "resume", "delete")},
     **{f"queue {verb}": {"queue": "text", "dead_letters": "number"} for verb in ("redrive", "discard")},
 }
 _LINK: dict[str, Shape] = {

@@ -46,6 +46,10 @@ def queue_definition(
     """Build a work queue's definition from the SDK's arguments. Raises ValueError if they are invalid."""
     if not queue:
         raise ValueError("a queue needs a name")
+    if not isinstance(topic, str):
+        raise TypeError(
+            f"a queue has one topic, given by its name, not {topic!r}; use a queue for each topic"
+        )
     if order not in (None, "key"):
         raise ValueError(f"order must be 'key' or None, not {order!r}")
     if delay_ms is not None and (type(delay_ms) is not int or not 0 <= delay_ms <= MAX_DELAY_MS):

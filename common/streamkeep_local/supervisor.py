@@ -36,7 +36,15 @@ class Supervisor:
     Each process is saved in the cluster's state file as soon as it is launched, before it is ready.
     """
 
-    def __init__(self, plan: ClusterPlan, store: ClusterStore, rng: random.Random) -> None:
+    def __init__(
+        self,
+        plan: ClusterPlan,
+        store: ClusterStore,
+        rng: random.Random,
+        *,
+        start_timeout_s: float | None = None,
+    ) -> None:
+        self._start_timeout_s = start_timeout_s or START_TIMEOUT_S
         self._plan = plan
         self._wanted_kafka_ports = plan.kafka_ports
         self._store = store
@@ -94,13 +102,13 @@ class Supervisor:
 
     async def _start_in_time(self) -> None:
         try:
-            async with asyncio.timeout(START_TIMEOUT_S):
+            async with asyncio.timeout(self._start_timeout_s):
                 await self._start_all()
         except TimeoutError:
             await self.stop()
             logs = self._plan.servers[0].log.parent
             raise StartTimeoutError(
-                f"the cluster was not ready within {START_TIMEOUT_S:.0f} s{LOG}s are in {logs}"
+                f"the cluster was not ready within {self._start_timeout_s:.0f} s{LOG}s are in {logs}"
             ) from None
         except BaseException:
             await self.stop()
@@ -144,10 +152,12 @@ class Supervisor:
         launched = self._launch_record(record)
         try:
             try:
-                async with asyncio.timeout(START_TIMEOUT_S):
+                async with asyncio.timeout(self._start_timeout_s):
                     await readiness(launched)
             except TimeoutError:
-                reason = f"{record.name} was not ready within {START_TIMEOUT_S:.0f} s{LOG} is {record.log}"
+                reason = (
+                    f"{record.name} was not ready within {self._start_timeout_s:.0f} s{LOG} is {record.log}"
+                )
                 raise StartTimeoutError(reason) from None
         except LocalClusterError:
             await stop_processes([self._records.pop(record.name)])

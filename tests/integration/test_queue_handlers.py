@@ -14,6 +14,7 @@ from functools import partial
 from itertools import count
 from multiprocessing.pool import ThreadPool
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
@@ -427,3 +428,10 @@ def test_the_letter_of_a_job_that_failed_in_a_child_has_the_childs_traceback(sta
         dict(each.headers)["error.traceback"].decode() for each in stage.cluster.records(f"{stage.name}.dead")
     ]
     assert ["in end_as" in each and "parent.py" not in each for each in texts] == [True, True]
+
+
+def test_children_in_a_django_test_get_a_warning_about_the_real_database(stage, caplog, monkeypatch):
+    monkeypatch.setitem(sys.modules, "django.core.mail", SimpleNamespace(outbox=[]))
+    with stage.consumer() as queue:
+        queue.run(handlers.nothing, processes=1, until="empty")
+    wait_until(lambda: "the real database" in caplog.text)

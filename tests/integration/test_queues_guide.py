@@ -18,8 +18,8 @@ from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, PAY_ONCE, ASYNC_WORKER, PRIMES, SHOUT = blocks(
-    "docs/guides/queues.md"
+SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, REMIND, PAY_ONCE, ASYNC_WORKER, PRIMES, SHOUT = (
+    blocks("docs/guides/queues.md")
 )
 
 
@@ -30,7 +30,7 @@ def typist(tmp_path_factory):
     try:
         for line in SETUP.commands():
             typist.shell(line)
-        for program in (SHOP, WORKER, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT):
+        for program in (SHOP, WORKER, REMIND, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT):
             typist.write(program)
         yield typist
     finally:
@@ -170,3 +170,23 @@ def test_the_messaging_example_books_a_courier(typist):
         assert worker.stdout.readline() == "booked a courier for order a1\n"
         terminate(worker)
     queue_command(typist, "delete couriers")
+
+
+def test_later_jobs_wait_and_the_advice_on_another_definition_keeps_them(typist):
+    new_topic(typist, "reminders", "now")
+    assert typist.shell(".venv/bin/python remind.py").startswith("reminders:0:1:")
+    produce = "echo job | .venv/bin/streamctl produce reminders"
+    assert "retention_ms" in typist.shell(f"! {produce} --due 8d 2>&1")
+    assert "dead letters" in typist.shell(f"{produce} --due 2d && {produce} -H streamkeep.due=soon 2>&1")
+    work = ".venv/bin/streamctl queue work remind --topic reminders"
+    with running(typist, f"{work} -- cat") as worker:
+        first_match(
+            worker.stderr, "is new, and begins at the start of topic 'reminders' with 4 existing jobs"
+        )
+        first_match(worker.stderr, "is a dead letter")
+        terminate(worker)
+    assert "no traceback" in typist.shell(".venv/bin/streamctl queue dead remind --tracebacks")
+    refusal = " ".join(typist.shell(f"! {work} --order key -- cat 2>&1").split())
+    queue_command(typist, re.search("`streamctl queue (alter .*)`", refusal)[1])
+    described = queue_command(typist, "describe remind")
+    assert (described["order"], described["waiting"] + described["acknowledged"]) == ("key", 3)

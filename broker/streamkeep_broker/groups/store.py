@@ -84,10 +84,17 @@ class GroupStore(Store):
         dropped.
         """
         for batch, records in _batches(changes):
-            self.append(records)
-            self.groups.apply(batch)
-            for change in batch:
-                self._on_change(change)
+            self._write_batch(batch, records)
+
+    def write_together(self, changes: list[Change]) -> None:
+        """Like `write`, in one batch, so that all of the changes take effect or none."""
+        self._write_batch(changes, list(map(to_record, changes)))
+
+    def _write_batch(self, batch: list[Change], records: list[Record]) -> None:
+        self.append(records)
+        self.groups.apply(batch)
+        for change in batch:
+            self._on_change(change)
 
 
 def _batches(changes: Iterable[Change]) -> Iterator[tuple[list[Change], list[Record]]]:

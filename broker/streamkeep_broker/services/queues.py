@@ -47,6 +47,8 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
     match request.WhichOneof("change"):
         case "create":
             queues.create(request.queue, request.create.queue, request.create.start_offsets)
+        case "redefine":
+            queues.redefine(request.queue, request.redefine)
         case "paused":
             queues.pause(request.queue, is_paused=request.paused)
         case "redrive":

@@ -54,6 +54,7 @@ class DeadLetter(NamedTuple):
     cause: str | None
     deliveries: int | None
     error: str | None
+    traceback: str | None = None
 
 
 async def list_queues(cluster: Cluster) -> list[QueueInfo]:
@@ -121,7 +122,12 @@ def dead_letter_of(record: Record[bytes, bytes]) -> DeadLetter:
     is_number = deliveries.isdecimal() and len(deliveries) < 19
     error = ": ".join(filter(None, (facts.get("type"), facts.get("message"))))
     return DeadLetter(
-        record.offset, origin, facts.get("cause"), int(deliveries) if is_number else None, error or None
+        record.offset,
+        origin,
+        facts.get("cause"),
+        int(deliveries) if is_number else None,
+        error or None,
+        facts.get("traceback"),
     )
 
 
@@ -216,7 +222,7 @@ def jobs_table(view: QueueView) -> Table:
 
 
 def letters_table(letters: Sequence[DeadLetter]) -> Table:
-    return Table(("OFFSET", "ORIGIN", "CAUSE", "DELIVERIES", "ERROR"), letters)
+    return Table(("OFFSET", "ORIGIN", "CAUSE", "DELIVERIES", "ERROR"), [each[:5] for each in letters])
 
 
 def _worker_fields(member: QueueMemberInfo) -> dict[str, Cell]:

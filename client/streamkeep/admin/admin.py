@@ -890,6 +890,23 @@ class ClusterAdmin:
         definition = queue_definition(queue, topic, order=order, delay_ms=delay_ms, dead_letters=dead_letters)
         await queues.create_queue(self._client, queue, definition, await self.describe_topic(topic), start)
 
+    async def redefine_queue(
+        self,
+        queue: str,
+        *,
+        order: Literal["key"] | None = None,
+        delay_ms: int | None = None,
+        dead_letters: str | None = None,
+    ) -> None:
+        """Give a queue the definition of a `QueueConsumer` with these arguments, so one that is left out gets
+        its default. No job is repeated or skipped. A new order or delay applies to the jobs in the backlog.
+
+        Raises GroupNotEmptyError if the queue has workers, or dead letters in a topic that it would leave.
+        """
+        topic = (await self.describe_queue(queue)).definition.topic
+        definition = queue_definition(queue, topic, order=order, delay_ms=delay_ms, dead_letters=dead_letters)
+        await queues.redefine_queue(self._client, queue, definition, await self.describe_topic(topic))
+
     async def list_queues(self) -> list[str]:
         """Return the names of all work queues, sorted."""
         return [each.group for each in await self.list_groups() if each.protocol_type == QUEUE_PROTOCOL_TYPE]

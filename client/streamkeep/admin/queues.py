@@ -38,27 +38,39 @@ async def create_queue(
     create = CreateQueue(queue=JoinQueue(definition=definition, topic_id=topic.topic_id))
     if start != "earliest":
         partitions = [TopicPartition(topic.name, number) for number in range(len(topic.partitions))]
-        ends = await _offsets(client, partitions, "latest")
-        found = ends if start == "latest" else await _offsets(client, partitions, start)
+        ends = await offsets_of(client, partitions, "latest")
+        found = ends if start == "latest" else await offsets_of(client, partitions, start)
         create.start_offsets.extend(
             end.offset if each.offset < 0 else each.offset for each, end in zip(found, ends, strict=True)
         )
-    if letters := await earlier_letters(client, queue, definition.dead_letters):
+    is_new = await existing_queue(client, queue) is None
+    if is_new and (letters := await earlier_letters(client, definition.dead_letters)):
         create.queue.earlier_letters.CopyFrom(letters)
     request = AlterQueueRequest(queue=queue, create=create)
     await group_host(client, queue).call(methods.ALTER_QUEUE, request, timeout_s=client.request_timeout_s)
 
 
-async def earlier_letters(client: Client, queue: str, topic: str) -> DeadLetterEnd | None:
-    """If the queue does not exist yet, but its dead-letter topic does, return that topic's end."""
+async def redefine_queue(client: Client, queue: str, definition: QueueDefinition, topic: TopicInfo) -> None:
+    letters = await earlier_letters(client, definition.dead_letters)
+    wanted = JoinQueue(definition=definition, topic_id=topic.topic_id, earlier_letters=letters)
+    await alter_queue(client, AlterQueueRequest(queue=queue, redefine=wanted))
+
+
+async def existing_queue(client: Client, queue: str) -> QueueInfo | None:
+    """Describe a queue that is about to be created or joined, or return None if it does not exist."""
     try:
-        await describe_queue(client, queue)
+        return await describe_queue(client, queue)
     except UnknownGroupError:
-        with suppress(UnknownTopicError, AuthorizationFailedError):
-            (end,) = await _offsets(client, [TopicPartition(topic, 0)], "latest")
-            return DeadLetterEnd(topic_id=end.topic_id, offset=end.offset)
+        return None
     except (AuthorizationFailedError, UnsupportedFeatureError):  # Creating the queue reports these better.
-        pass
+        return QueueInfo()
+
+
+async def earlier_letters(client: Client, topic: str) -> DeadLetterEnd | None:
+    """Return the end of a dead-letter topic that a queue is about to use, if the topic exists."""
+    with suppress(UnknownTopicError, AuthorizationFailedError):
+        (end,) = await offsets_of(client, [TopicPartition(topic, 0)], "latest")
+        return DeadLetterEnd(topic_id=end.topic_id, offset=end.offset)
     return None
 
 
@@ -70,7 +82,7 @@ async def is_empty(client: Client, queue: str, partitions: list[TopicPartition])
     committed = (await fetch_offsets(client, {queue: ()}, timeout_s=client.request_timeout_s))[queue]
     if isinstance(committed, StreamkeepError):
         raise committed
-    ends = await _offsets(client, partitions, "latest", "read_uncommitted")  # also behind open transactions
+    ends = await offsets_of(client, partitions, "latest", "read_uncommitted")  # also behind open transactions
     return all(
         each in committed and committed[each].offset >= end.offset
         for each, end in zip(partitions, ends, strict=True)
@@ -109,7 +121,7 @@ async def dead_letter_end(client: Client, queue: str, until: int | None) -> Dead
     """
     topic = dead_letter_topic(await describe_queue(client, queue))
     try:
-        (end,) = await _offsets(client, [TopicPartition(topic, 0)], "latest")
+        (end,) = await offsets_of(client, [TopicPartition(topic, 0)], "latest")
     except UnknownTopicError:
         return None
     if until is not None and until > end.offset:
@@ -120,7 +132,7 @@ async def dead_letter_end(client: Client, queue: str, until: int | None) -> Dead
     return DeadLetterEnd(topic_id=end.topic_id, offset=end.offset if until is None else until)
 
 
-async def _offsets(
+async def offsets_of(
     client: Client,
     partitions: list[TopicPartition],
     question: OffsetQuestion,

@@ -140,6 +140,7 @@ class Admin(Handle):
     create_queue = _blocking(AsyncioAdmin.create_queue)
     list_queues = _blocking(AsyncioAdmin.list_queues)
     describe_queue = _blocking(AsyncioAdmin.describe_queue)
+    redefine_queue = _blocking(AsyncioAdmin.redefine_queue)
     pause_queue = _blocking(AsyncioAdmin.pause_queue)
     resume_queue = _blocking(AsyncioAdmin.resume_queue)
     redrive_queue = _blocking(AsyncioAdmin.redrive_queue)

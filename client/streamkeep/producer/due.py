@@ -50,13 +50,14 @@ class Retention(NamedTuple):
     def refusal(self, topic: str, age_ms: int) -> str:
         """Return the message for a job that this retention does not outlive."""
         return (
-            f"the job is due {_about(age_ms)} after its timestamp, but topic '{topic}' may delete it before "
-            f"then, because its retention_ms is {self.length_ms} ({_about(self.length_ms or 0)}); raise that "
+            f"the job is due {about(age_ms)} after its timestamp, but topic '{topic}' may delete it before "
+            f"then, because its retention_ms is {self.length_ms} ({about(self.length_ms or 0)}); raise that "
             f"with `streamctl topic alter {topic} --set retention_ms=DURATION`"
         )
 
 
-def _about(length_ms: int) -> str:
+def about(length_ms: int) -> str:
+    """Format a duration for a message."""
     unit = next((each for each in "dhms" if length_ms >= UNITS_MS[each]), "ms")
     return f"{length_ms / UNITS_MS[unit]:.4g} {unit}"
 
@@ -130,7 +131,7 @@ def due_time_ms(due: object, now_ms: int) -> int:
 def check_distance(ahead_ms: int, *, tolerance_ms: int = 0) -> None:
     """Raise ValueError if a job that is due this long from now cannot wait in a queue."""
     if ahead_ms > MAX_DELAY_MS + tolerance_ms:
-        raise ValueError(f"a job can be due at most 365 days ahead, not {_about(ahead_ms)}")
+        raise ValueError(f"a job can be due at most 365 days ahead, not {about(ahead_ms)}")
 
 
 def with_due(headers: HeadersArgument | None, due_ms: int | None) -> HeadersArgument | None:

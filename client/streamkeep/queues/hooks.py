@@ -74,6 +74,15 @@ def _plain_manager(returned: object) -> AbstractContextManager[object]:
     raise UnusableResult(f"`around` must return a context manager, not a {type(returned).__name__}")
 
 
+def warn_of_django_test() -> None:
+    """Warn if child processes are about to start in a Django test, whose set-up they do not share."""
+    if hasattr(sys.modules.get("django.core.mail"), "outbox"):  # Django's test environment adds it.
+        _logger.warning(
+            "this is a Django test, but child processes load the settings again, so the jobs use the real "
+            "database and e-mail backend; in a test, call `run_jobs` of streamkeep.testing.Cluster instead"
+        )
+
+
 def warn_of_shared_state(context: Context) -> None:
     """Warn if jobs that start with copies of `context` would share an application context of Flask."""
     has_app_context = getattr(sys.modules.get("flask"), "has_app_context", None)

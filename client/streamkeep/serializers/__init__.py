@@ -148,6 +148,8 @@ class JsonSerializer:
             return _json_encode()(value).encode()
         except RecursionError:
             raise ValueError("the value is nested too deeply for JSON") from None
+        except _NotJsonError as error:
+            raise TypeError(_not_json(value, error.item)) from None
 
     def decode(self, data: bytes) -> Any:
         """Decode JSON. Raises ValueError (json.JSONDecodeError or UnicodeDecodeError) if it is invalid."""
@@ -178,7 +180,29 @@ def _whole_number(value: Any) -> int:
     try:
         return index(value)
     except TypeError:
-        raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable") from None
+        raise _NotJsonError(value) from None
+
+
+class _NotJsonError(TypeError):
+    def __init__(self, item: object) -> None:
+        self.item = item
+
+
+def _not_json(value: object, item: object) -> str:
+    """Return the message for an `item` of `value` that JSON cannot hold, with the path to it."""
+    pending, seen, where = [("", value)], set(), ""
+    while pending and not where:
+        path, each = pending.pop()
+        if each is item:
+            where = path and f" at {path[:200]}"
+        elif isinstance(each, dict | list | tuple) and id(each) not in seen:
+            seen.add(id(each))
+            members = list(each.items() if isinstance(each, dict) else enumerate(each))
+            pending += [(f"{path}[{name!r}]", member) for name, member in reversed(members)]
+    return (
+        f"Object of type {type(item).__name__} is not JSON serializable{where}; convert it, as with str(), "
+        "or use a PydanticSerializer, which also restores such types"
+    )
 
 
 BYTES: Serializer[bytes] = BytesSerializer()

@@ -37,7 +37,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class QueueDefinition(_message.Message):
-    """The properties of a queue that are fixed when it is created."""
+    """The properties of a queue on which all its members must agree."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -94,7 +94,9 @@ class JoinQueue(_message.Message):
 
     @_builtins.property
     def earlier_letters(self) -> Global___DeadLetterEnd:
-        """Used only if the request creates the queue: the dead letters that exist already, which the queue skips."""
+        """Used only if the request creates the queue, or changes its dead-letter topic: the dead letters that exist
+        already, which the queue skips.
+        """
 
     def __init__(
         self,
@@ -356,6 +358,7 @@ class AlterQueueRequest(_message.Message):
     REDRIVE_FIELD_NUMBER: _builtins.int
     DISCARD_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
+    REDEFINE_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     paused: _builtins.bool
@@ -376,6 +379,12 @@ class AlterQueueRequest(_message.Message):
     def restore(self) -> Global___RestoreQueue:
         """Replaces the queue's state with one from another cluster. Requires feature level 11."""
 
+    @_builtins.property
+    def redefine(self) -> Global___JoinQueue:
+        """Gives the queue another definition with the same topic, and keeps its unfinished records. Fails with
+        GROUP_NOT_EMPTY if it has members, or dead letters in a topic that it would leave.
+        """
+
     def __init__(
         self,
         *,
@@ -385,12 +394,13 @@ class AlterQueueRequest(_message.Message):
         redrive: Global___DeadLetterEnd | None = ...,
         discard: Global___DeadLetterEnd | None = ...,
         restore: Global___RestoreQueue | None = ...,
+        redefine: Global___JoinQueue | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore", "redefine"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
@@ -670,7 +680,7 @@ class QueueInfo(_message.Message):
     """The host has not heard some partition's current end from its leader, so `backlog` and `dead` may be too low."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
-        """As it was created."""
+        """As it was created, or last redefined."""
 
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueMemberInfo]:

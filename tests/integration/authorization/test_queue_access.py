@@ -92,3 +92,13 @@ async def test_operators_and_workers_make_every_change_to_a_queue(world):
                 await job.reject()
             assert await change("q") == 1
         await world.admin.delete_queue("q")
+
+
+@simulated()
+async def test_redefining_a_queue_needs_a_right_on_its_new_dead_letter_topic(world):
+    await world.allow("ann", *RULES)
+    admin = Admin(world.client_of("ann"))
+    await admin.create_queue("q", "orders")
+    await admin.redefine_queue("q", order="key")
+    with pytest.raises(AuthorizationFailedError):
+        await admin.redefine_queue("q", dead_letters="secret")

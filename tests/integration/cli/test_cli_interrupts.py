@@ -150,6 +150,7 @@ ASKING = {
     "mirror resume": "m t",
     "mirror skip": "m t --partition 0 --offset 5 --yes",
     "mirror status": "m",
+    "queue alter": "q --order key",
     "queue create": "q --topic t",
     "queue dead": "q",
     "queue delete": "q --yes",

@@ -128,6 +128,17 @@ def test_a_queue_keeps_its_finished_jobs_its_pause_and_its_handled_dead_letters(
 
 
 @in_two_regions
+async def test_the_copy_of_a_queue_follows_a_new_definition(regions):
+    config, east, west = await busy_queue(regions), regions.east, regions.west
+    await regions.sleep(FOLLOWS_S)
+    await east.admin.redefine_queue("q", order="key", dead_letters="other")
+    await regions.sleep(FOLLOWS_S)
+    assert (await regions.operate(fail_over, config)).warnings == []
+    original, copy = [await each.admin.describe_queue("q") for each in (east, west)]
+    assert (copy.definition, copy.waiting, copy.acknowledged, copy.dead) == (original.definition, 1, 1, 0)
+
+
+@in_two_regions
 async def test_handled_letters_that_a_link_leaves_out_only_warn_and_follow_once_it_selects_them(regions):
     east = regions.east
     await east.admin.create_topic("jobs", partitions=1)

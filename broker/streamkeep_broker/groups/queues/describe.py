@@ -23,7 +23,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
     sources, letters = queue.reader.sources, queue.dispatcher.letters
     first_dead = max(header.redrive_offset, queue.cursor(DEAD_LETTERS).offset)
     leased_ms = min((each.time_ms for each in state if each.state > WAITING), default=now_ms)
-    due_ms = (each.time_ms for each in state if each.state == WAITING and each.time_ms > now_ms)
+    due_ms = [each.time_ms for each in state if each.state == WAITING and each.time_ms > now_ms]
     blocking = nlargest(MAX_LISTED, blocked, key=lambda each: len(blocked[each]))
     return QueueInfo(
         queue=queue.group.name,
@@ -46,7 +46,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         oldest=min(_first_records(queue), key=lambda each: each.timestamp_ms or now_ms, default=None),
         oldest_lease_ms=max(0, now_ms - leased_ms),
         blocking=[_describe_record(queue, each[0], state.heads[each]) for each in blocking],
-        problems=list(islice(_problems(queue), MAX_LISTED)),
+        problems=list(islice(_problems(queue, max(due_ms, default=now_ms) - now_ms), MAX_LISTED)),
         next_due_ms=min(due_ms, default=0),
         partitions=_describe_partitions(queue),
         outcomes=_outcomes(queue),
@@ -134,14 +134,16 @@ def _describe_record(queue: HostedQueue, partition: int, offset: int) -> Unfinis
     return record
 
 
-def _problems(queue: HostedQueue) -> Iterator[str]:
+def _problems(queue: HostedQueue, longest_wait_ms: int) -> Iterator[str]:
     if not queue.state.header.topic_id:
         yield f"topic {queue.definition.topic} does not exist"
-    if queue.topic is not None and (delay_ms := queue.definition.delay_ms):
+    if queue.topic is not None and ((delay_ms := queue.definition.delay_ms) or longest_wait_ms):
         settings = TopicSettings.of(queue.topic.settings)
-        if settings.deletes and 0 <= settings.retention_ms <= delay_ms:
+        if settings.deletes and 0 <= settings.retention_ms <= max(delay_ms, longest_wait_ms):
+            is_delay = delay_ms >= settings.retention_ms
+            cause = f"delay_ms is {delay_ms}" if is_delay else f"the last is due in {longest_wait_ms} ms"
             yield (
-                f"jobs expire before they are due: delay_ms is {delay_ms}, but the retention_ms of topic "
+                f"jobs expire before they are due: {cause}, but the retention_ms of topic "
                 f"{queue.topic.name} is only {settings.retention_ms}"
             )
     if (letters := queue.dead_letter_topic) is not None and TopicSettings.of(letters.settings).compacts:

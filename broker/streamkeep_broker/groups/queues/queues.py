@@ -15,6 +15,12 @@ from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.portable import check_state
+from streamkeep_broker.groups.queues.redefinition import (
+    advice_on_change,
+    can_become,
+    drop_order,
+    move_letters,
+)
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
 from streamkeep_broker.groups.shares.membership import check_level, refuse_offsets
@@ -111,15 +117,17 @@ class Queues:
     def changed(self, change: Change) -> None:
         """React to a `__consumer_offsets` record that was just written.
 
-        A queue starts when it is created, stops when it is deleted, and wakes up when its members or their
-        transactions change.
+        A queue starts when it is created or redefined, stops when it is deleted, and wakes up when its
+        members or their transactions change.
         """
         key, value = change
         kind = key.WhichOneof("key")
         if kind == "queue" and value is None:
             self._hosted.pop(key.queue.group).stop()
         elif kind == "queue":
-            list(self._restore(self._store.existing(key.queue.group)))  # A new queue has almost no state.
+            if key.queue.group in self._hosted:
+                self._hosted[key.queue.group].stop()
+            list(self._restore(self._store.existing(key.queue.group)))  # Only a redefined one has much state.
             self._hosted[key.queue.group].start()
         elif kind in ("member", "producer") and (queue := self._hosted.get(getattr(key, kind).group)):
             queue.wake()
@@ -155,14 +163,20 @@ class Queues:
                 f"the start offsets are not valid for topic {topic.name}: give at most one for each "
                 f"of its {len(topic.partitions)} partitions, and none that is negative"
             )
+        self._check_earlier_letters(expected)
+        self._store.write(_creation(name, expected, start_offsets))
+
+    def _check_earlier_letters(self, expected: JoinQueue) -> None:
         if expected.earlier_letters.offset < 0:
             raise InvalidGroupRequestError("the end of the earlier dead letters must not be negative")
         if expected.earlier_letters.offset:
             self._topic(expected.earlier_letters.topic_id, expected.definition.dead_letters)
-        self._store.write(_creation(name, expected, start_offsets))
 
-    def _check_creation(self, name: str, expected: JoinQueue) -> TopicImage:
-        """Raise unless the queue exists with this definition or can be created. Returns its topic."""
+    def _check_creation(self, name: str, expected: JoinQueue, *, may_differ: bool = False) -> TopicImage:
+        """Raise unless the queue exists with this definition or can be created. Returns its topic.
+
+        If it `may_differ`, a queue that can be given this definition passes too.
+        """
         if (level := self._environment.topics.image.feature_level) < QUEUES_FEATURE_LEVEL:
             raise UnsupportedFeatureError(
                 f"work queues need feature level {QUEUES_FEATURE_LEVEL}, but the cluster is at level {level}"
@@ -176,11 +190,11 @@ class Queues:
                     f"this queue of share group {share_group} must be named {proper}"
                 )
         group = self._store.existing_or_empty(name)
-        if group.queue is not None and group.queue != expected.definition:
+        old, new = group.queue, expected.definition
+        if old is not None and old != new and not (may_differ and can_become(old, new)):
             raise InconsistentGroupProtocolError(
-                f"queue {name} has {describe_definition(group.queue)}, "
-                f"not {describe_definition(expected.definition)}",
-                advice="Use the same definition everywhere, or choose another name for the queue.",
+                f"queue {name} has {describe_definition(old)}, not {describe_definition(new)}",
+                advice=advice_on_change(name, old, new),
             )
         topic = self._topic(expected.topic_id, expected.definition.topic)
         if group.queue is None:
@@ -192,6 +206,37 @@ class Queues:
                 )
         return topic
 
+    def redefine(self, name: str, expected: JoinQueue) -> None:
+        """Give a queue that has no workers another definition, and keep its unfinished jobs."""
+        queue, new = self.find(name), expected.definition
+        self._check_creation(name, expected, may_differ=True)
+        if queue.definition == new:
+            return
+        self._check_earlier_letters(expected)
+        if queue.group.members or queue.state.holders:
+            raise GroupNotEmptyError(
+                f"queue {name} has workers, so its definition cannot be changed", advice="Stop them first."
+            )
+        if queue.definition.dead_letters != new.dead_letters:
+            _check_has_no_letters(queue)
+        self._write_definition(queue, expected)
+
+    def _write_definition(self, queue: HostedQueue, expected: JoinQueue) -> None:
+        """Store a definition with the state that goes with it, which restarts the queue."""
+        name, old, new = queue.group.name, queue.definition, expected.definition
+        queue.flush()
+        journal, changes = Journal(), []  # A copy, so that the running queue is intact if the write fails.
+        list(journal.replay(queue.group.queue_slots))
+        if old.orders_by_key and not new.orders_by_key:
+            drop_order(name, journal.state, queue.dispatcher)
+        if old.dead_letters != new.dead_letters:
+            move_letters(journal.state, expected.earlier_letters)
+        journal.write(
+            lambda slot, value: changes.append(queue_slot_change(name, slot, value)),
+            is_extended=queue.is_extended,
+        )
+        self._store.write_together([*changes, queue_change(name, new)])
+
     def replace(self, name: str, request: RestoreQueue) -> bool:
         """Give a queue the state that it has in another cluster, and create it if necessary.
 
@@ -201,7 +246,9 @@ class Queues:
             raise UnsupportedFeatureError(
                 f"restoring a queue needs feature level {RECOVERY_FEATURE_LEVEL}, not {level}"
             )
-        topic, definition = self._check_creation(name, request.queue), request.queue.definition
+        # A copy on a mirror follows its original when that is redefined.
+        topic = self._check_creation(name, request.queue, may_differ=bool(request.mirror_version))
+        definition = request.queue.definition
         if request.mirror_version:
             check_mirror_version(topic.name, topic.mirror_version, request.mirror_version)
         if request.dead_letters_id:
@@ -213,6 +260,8 @@ class Queues:
             if queue.has_worked_in_mirror:
                 return False
         if not request.validate_only:
+            if queue is not None and queue.definition != definition:
+                self._write_definition(queue, JoinQueue(definition=definition))
             self.create(name, request.queue)
             self.find(name).restore(request.state, topic.topic_id, request.dead_letters_id)
         return True
@@ -320,6 +369,19 @@ class Queues:
         if queue is not None and record is not None and is_committing(record, marker):
             queue.dispatcher.acknowledge(record.member_id, unpack_ranges(record.pending_jobs))
             queue.flush()
+
+
+def _check_has_no_letters(queue: HostedQueue) -> None:
+    name, letters = queue.group.name, queue.dispatcher.letters
+    if (source := queue.reader.sources.get(DEAD_LETTERS)) is None:
+        return
+    if not source.is_end_known or letters.scanned < source.end_offset:
+        raise GroupLoadingError(f"queue {name} has not read its dead-letter topic yet")
+    if queue.state.first(DEAD_LETTERS) or letters.count(queue.cursor(DEAD_LETTERS).offset, letters.scanned):
+        raise GroupNotEmptyError(
+            f"queue {name} has unfinished dead letters in topic {queue.definition.dead_letters}",
+            advice="Redrive them and let the workers finish, or discard them.",
+        )
 
 
 def _creation(name: str, expected: JoinQueue, start_offsets: Sequence[int]) -> list[Change]:

@@ -38,12 +38,17 @@ async def _alter(host: GroupHost, caller: Caller, request: AlterQueueRequest, pr
 def _check_alter(host: GroupHost, caller: Caller, request: AlterQueueRequest) -> Refusal:
     """Authorize a change to a queue, which needs a right on its group and on its topic.
 
-    Creating or restoring a queue also needs one on its dead-letter topic, as joining it does.
+    Giving a queue a definition also needs one on its dead-letter topic, as joining it does.
     """
     existing = hosted_group(host, request.queue).queue
-    if request.WhichOneof("change") in ("create", "restore"):
+    if (change := request.WhichOneof("change")) in ("create", "restore", "redefine"):
         # The handler refuses a definition that does not fit the name, or the queue that has it.
-        definition = (request.create if request.HasField("create") else request.restore).queue.definition
+        joins = {
+            "create": request.create.queue,
+            "restore": request.restore.queue,
+            "redefine": request.redefine,
+        }
+        definition = joins[change].definition
         if definition.share_group and caller.info.is_broker:
             return None
         resources = [

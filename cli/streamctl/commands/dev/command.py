@@ -112,6 +112,14 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         help="The name or address at which those clients reach this machine.  [default: that of --listen, "
         "or 127.0.0.1 for 0.0.0.0, which suits a container's published ports]",
     ),
+    _option(
+        "--start-timeout",
+        type=click.IntRange(1, 86_400),
+        default=30,
+        show_default=True,
+        metavar="SECONDS",
+        help="How long the servers may take to start. Raise it on a busy machine.",
+    ),
     _option("--console/--no-console", default=False, help="Also serve the web console, and open it."),
     click.option(
         "--secure",
@@ -202,7 +210,8 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
         hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway
     )
     running = shell.run_detached if detach else shell.run_attached
-    run(running(invocation, Supervisor(plan, store, random.SystemRandom()), store, extras))
+    supervisor = Supervisor(plan, store, random.SystemRandom(), start_timeout_s=options["start_timeout"])
+    run(running(invocation, supervisor, store, extras))
 
 
 def _plan(store: ClusterStore, options: Mapping[str, Any]) -> ClusterPlan:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -51,6 +52,21 @@ def _key(_context: click.Context, _parameter: click.Parameter, value: str | None
     if value == "":
         raise click.BadParameter("must not be empty; omit -k for records without a key")
     return None if value is None else os.fsencode(value)
+
+
+def _due(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> datetime | timedelta | None:
+    from streamkeep_common.settings.durations import parse_duration_ms
+
+    if text is None:
+        return None
+    with suppress(ValueError, OverflowError):
+        if (delay_ms := parse_duration_ms(text)) is not None:
+            return timedelta(milliseconds=delay_ms)
+        if (time := datetime.fromisoformat(text)).tzinfo is not None:
+            return time
+    raise click.BadParameter("expected a delay such as 3d, or a time with an offset: 2030-01-31T09:00:00Z")
 
 
 HELP = """\
@@ -165,6 +181,13 @@ def _schema_options(command: F) -> F:
     help="Add this header to every record; may be repeated.",
 )
 @click.option(
+    "--due",
+    callback=_due,
+    metavar="WHEN",
+    help="A queue runs these jobs no earlier than this: a delay such as 3d, or a time such as "
+    "2030-01-31T09:00:00Z.",
+)
+@click.option(
     "-z",
     "--compression",
     type=click.Choice(CODECS),
@@ -228,6 +251,7 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
                 skip_bad=sending.skip_bad,
                 retention=retention,
                 advance=advance,
+                due=sending.due,
             )
             await _send_all(sender, producer, descriptor, reader)
         return sender

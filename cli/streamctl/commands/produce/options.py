@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 import click
@@ -38,6 +39,7 @@ class ProduceOptions:
     repartition: bool
     headers: tuple[tuple[str, bytes], ...]
     compression: Compression
+    due: datetime | timedelta | None = None
     schema: str | None = None
     schema_version: int | None = None
     message: str | None = None
@@ -58,10 +60,8 @@ class ProduceOptions:
         """Raise UsageError if the options conflict."""
         from streamkeep_common.limits import MAX_HEADERS_PER_RECORD
 
-        if len(self.headers) > MAX_HEADERS_PER_RECORD:
-            raise click.UsageError(
-                f"a record has at most {MAX_HEADERS_PER_RECORD} headers, not {len(self.headers)}"
-            )
+        if (count := len(self._own_headers)) > MAX_HEADERS_PER_RECORD:
+            raise click.UsageError(f"a record has at most {MAX_HEADERS_PER_RECORD} headers, not {count}")
         if self.topic is None and not self.is_json:
             raise click.UsageError("TOPIC is missing; it can be omitted only with --json")
         if self.repartition and not self.is_json:
@@ -72,6 +72,22 @@ class ProduceOptions:
             raise click.UsageError("-p and --repartition cannot be used together")
         self._check_form()
         self._check_schemas()
+        self._warn_of_malformed_due()
+
+    @property
+    def _own_headers(self) -> tuple[tuple[str, bytes], ...]:
+        """The headers that the options add to each record. The due time is a stand-in of the right size."""
+        from streamkeep.producer.due import DUE_HEADER
+
+        return self.headers if self.due is None else (*self.headers, (DUE_HEADER, bytes(13)))
+
+    def _warn_of_malformed_due(self) -> None:
+        from streamkeep.producer.due import due_of
+
+        try:
+            due_of(self.headers)
+        except ValueError as error:
+            note(f"warning: a queue makes dead letters of these records, because {error}")
 
     def _check_schemas(self) -> None:
         for prefix, subject, version, message in (
@@ -127,7 +143,7 @@ class ProduceOptions:
             return JsonRows(
                 RealClock().now_ms,
                 max_record_bytes=room,
-                max_headers=MAX_HEADERS_PER_RECORD - len(self.headers),
+                max_headers=MAX_HEADERS_PER_RECORD - len(self._own_headers),
                 skip_bad=self.skip_bad,
                 repartition=self.repartition,
             )
@@ -160,4 +176,4 @@ class ProduceOptions:
         options = ProducerOptions(compression=self.compression)
         key_bytes = 0 if self.key is None else ENTRY_OVERHEAD_BYTES + len(self.key)
         largest = max_record_bytes(options.codec, options.buffer_bytes)
-        return largest - key_bytes - headers_size(self.headers)
+        return largest - key_bytes - headers_size(self._own_headers)

@@ -15,6 +15,7 @@ from streamctl.ui.input import read_chunks
 from streamctl.ui.output import note
 from streamkeep import Deliveries, Producer, StreamkeepError
 from streamkeep.errors import BatchTooLargeError, InvalidTimestampError
+from streamkeep.producer.due import Due
 
 # The limit on queued sends that await acknowledgement. The producer's buffer bounds their size in bytes.
 MAX_UNSETTLED = 64
@@ -55,6 +56,7 @@ class RecordSender:
         skip_bad: bool = False,
         retention: RetentionWatch | None = None,
         advance: Callable[[int], None] | None = None,
+        due: Due | None = None,
     ) -> None:
         self._producer = producer
         self._reader = reader
@@ -62,6 +64,7 @@ class RecordSender:
         self._skip_bad = skip_bad
         self._retention = retention
         self._advance = advance
+        self._due = due
         self._unsettled: asyncio.Queue[_Sent | _Read | None] = asyncio.Queue(MAX_UNSETTLED)
         self._noted: set[str] = set()
         self._refused = 0
@@ -139,14 +142,20 @@ class RecordSender:
     async def _send(self, target: Target, rows: Rows) -> None:
         if self._retention is not None and (warning := self._retention.warning(target.topic, rows)):
             note(warning)
-        deliveries = await self._producer.send_many(
-            target.topic,
-            rows.values,
-            keys=self._destination.keys_of(rows),
-            headers=self._destination.headers_of(rows),
-            timestamps_ms=rows.timestamps_ms,
-            partition=target.partition,
-        )
+        try:
+            deliveries = await self._producer.send_many(
+                target.topic,
+                rows.values,
+                keys=self._destination.keys_of(rows),
+                headers=self._destination.headers_of(rows),
+                timestamps_ms=rows.timestamps_ms,
+                partition=target.partition,
+                due=self._due,
+            )
+        except ValueError as error:
+            if self._due is None:
+                raise
+            raise CommandError(f"--due: {error}") from None
         await self._unsettled.put(_Sent(deliveries, rows.numbers))
 
     # --- outcomes ---

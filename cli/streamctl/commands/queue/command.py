@@ -11,6 +11,7 @@ import click
 from streamctl.completion import queues as complete_queue
 from streamctl.completion import topics as complete_topic
 from streamctl.contexts.danger import confirm_change
+from streamctl.escaping import escape_text
 from streamctl.invocation import (
     Invocation,
     cluster_options,
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+_DELAY = Milliseconds(365 * 86_400_000)
 name_argument = click.argument("name", metavar="QUEUE", shell_complete=complete_queue)
 until_option = click.option(
     "--until",
@@ -52,7 +54,7 @@ def definition_options(function: F) -> F:
             "--delay",
             "delay_ms",
             metavar="DURATION",
-            callback=Milliseconds(365 * 86_400_000),
+            callback=_DELAY,
             help="Make each record due this long after its timestamp, such as 30s. "
             "With 0, producers schedule by timestamp.",
         ),
@@ -105,6 +107,59 @@ def create(invocation: Invocation, /, *, name: str, start: str, **definition: An
     for problem in ask(invocation, run).problems:
         note(f"warning: {problem}")
     _report(invocation, name, f"queue {name} is ready")
+
+
+def _delay_or_none(context: click.Context, parameter: click.Parameter, text: str | None) -> int | str | None:
+    return text if text == "none" else _DELAY(context, parameter, text)
+
+
+@queue.command()
+@name_argument
+@click.option("--order", type=click.Choice(["key", "none"]), help="Whether each key's jobs run in order.")
+@click.option(
+    "--delay",
+    "delay_ms",
+    metavar="DURATION",
+    callback=_delay_or_none,
+    help="Make each record due this long after its timestamp, or with `none` ignore timestamps.",
+)
+@click.option(
+    "--dead-letters", metavar="TOPIC", help="The dead-letter topic. The old one must be dealt with."
+)
+@cluster_options
+@pass_invocation
+def alter(invocation: Invocation, /, *, name: str, **given: Any) -> None:
+    """Change the definition of a queue that has no workers. No job is repeated or skipped.
+
+    A new order or delay applies to the jobs in the backlog, and to later ones. What is not given stays.
+
+    \b
+    streamctl queue alter ledger --order key
+    """
+    from streamctl.connection import ask
+
+    changes = {
+        option: None if value == "none" and option != "dead_letters" else value
+        for option, value in given.items()
+        if value is not None
+    }
+    if not changes:
+        raise click.UsageError("give --order, --delay or --dead-letters")
+
+    async def run(cluster: Cluster) -> QueueInfo:
+        old = (await cluster.admin.describe_queue(name)).definition
+        definition: dict[str, Any] = {
+            "order": "key" if old.orders_by_key else None,
+            "delay_ms": old.delay_ms if old.HasField("delay_ms") else None,
+            "dead_letters": old.dead_letters or None,
+        } | changes
+        _check_definition(name, {"topic": old.topic, **definition})
+        await cluster.admin.redefine_queue(name, **definition)
+        return await cluster.admin.describe_queue(name)
+
+    for problem in ask(invocation, run).problems:
+        note(f"warning: {problem}")
+    _report(invocation, name, f"changed queue {name}; start its workers with the new definition")
 
 
 def _check_definition(name: str, definition: dict[str, Any]) -> None:
@@ -213,9 +268,10 @@ def delete(invocation: Invocation, /, *, name: str, yes: bool) -> None:
 @click.option(
     "--limit", type=click.IntRange(min=1), default=100, show_default=True, help="List at most this many."
 )
+@click.option("--tracebacks", is_flag=True, help="Also show where each job failed.")
 @cluster_options
 @pass_invocation
-def dead(invocation: Invocation, /, *, name: str, limit: int) -> None:
+def dead(invocation: Invocation, /, *, name: str, limit: int, tracebacks: bool) -> None:
     """List the dead letters that are neither redriven nor discarded, with their causes.
 
     `streamctl consume QUEUE.dead -O OFFSET -c 1` shows the value of one.
@@ -226,6 +282,8 @@ def dead(invocation: Invocation, /, *, name: str, limit: int) -> None:
     letters = ask(invocation, lambda cluster: dead_letters(cluster, name, limit + 1))
     shown = letters[:limit]
     emit(invocation, [each._asdict() for each in shown], letters_table(shown))
+    for each in shown if tracebacks and not invocation.is_data else ():
+        click.echo(escape_text(f"\nOffset {each.offset}:\n{(each.traceback or 'no traceback').rstrip()}"))
     if len(letters) > limit:
         note("there are more; use --limit to list them")
 

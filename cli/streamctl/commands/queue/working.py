@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import signal
 from base64 import b64encode
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 
 from streamctl.errors import CommandError, ExitCode
+from streamctl.ui.output import note
 from streamkeep import Job, QueueConsumer, Reject, Retry
 from streamkeep.errors import StoppedError
+from streamkeep.queues import notices
 from streamkeep.queues.processes.parent import SIGNAL_LAG_S
 from streamkeep.queues.results import describe_exit
 from streamkeep_common.client_log import get_logger
@@ -41,7 +44,7 @@ async def work(
     `until_empty`, it then raises CommandError, because jobs may be left.
     """
     require_unix("`queue work`")
-    with closing(Reaper()) as reaper:
+    with closing(Reaper()) as reaper, _showing_the_start():
         handler = _Command(consumer, command, reject_code, reaper)
         async with consumer:
             until = "empty" if until_empty else None
@@ -56,6 +59,26 @@ async def work(
         raise CommandError(f"cannot start {command[0]}: {handler.failure.strerror}")
     if until_empty and handler.is_stopping:
         raise CommandError("stopped by a signal before the queue was empty", ExitCode.INTERRUPTED)
+
+
+class _Progress(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno == logging.INFO:  # Warnings are shown for every command.
+            note(record.getMessage())
+
+
+@contextmanager
+def _showing_the_start() -> Iterator[None]:
+    """Show what the worker logs when it joins its queue, unless all logging is shown already."""
+    logger, handler = logging.getLogger(notices.__name__), _Progress()
+    if not logger.isEnabledFor(logging.INFO):
+        logger.setLevel(logging.INFO)
+        logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(logging.NOTSET)
 
 
 class _Command:

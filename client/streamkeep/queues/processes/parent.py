@@ -16,6 +16,7 @@ from multiprocessing.process import BaseProcess
 from multiprocessing.reduction import ForkingPickler
 from typing import Any
 
+from streamkeep.queues.hooks import warn_of_django_test
 from streamkeep.queues.jobs import AnyJob, raw_job, state_of
 from streamkeep.queues.member import QueueMember
 from streamkeep.queues.options import RunOptions
@@ -71,6 +72,7 @@ async def children(member: QueueMember, program: Program, options: RunOptions) -
     Raises TypeError if they cannot import the program, and ChildProcessError if their initializer fails.
     """
     require_unix("the option `processes`")
+    warn_of_django_test()
     reaper = Reaper()
     started = [Child(member, program, reaper, options) for _ in range(options.processes or 0)]
     try:

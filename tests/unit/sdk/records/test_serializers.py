@@ -43,6 +43,13 @@ def test_what_is_written_is_read_back(serializer: Serializer[Any], value: Any, d
     assert serializer.decode(data) == value
 
 
+def test_json_names_the_field_that_it_cannot_hold() -> None:
+    with pytest.raises(
+        TypeError, match=r"type complex is not JSON serializable at \['lines'\]\[1\]\['price'\]"
+    ):
+        JSON.encode({"id": 1, "lines": [{"price": 1}, {"price": 1j}]})
+
+
 def test_equal_objects_are_equal_keys() -> None:
     assert JSON.encode({"a": 1, "b": 2}) == JSON.encode({"b": 2, "a": 1})
 
