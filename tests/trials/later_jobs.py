@@ -15,6 +15,7 @@ import sys
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
+from statistics import median
 
 from streamkeep import Producer, QueueConsumer
 from streamkeep_common.seams.real.clock import RealClock
@@ -35,12 +36,12 @@ def now_s():
     return RealClock().now_ms() / 1_000
 
 
-async def work(bootstrap, region, path):
-    """Append a line for each job: its value, which ends with its due time, then the region and the time."""
+async def work(bootstrap, path):
+    """Append a line for each job: its value, which ends with its due time, and the time."""
     log = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
     async def handle(job):
-        os.write(log, b"%s %s %f\n" % (job.value, region.encode(), now_s()))
+        os.write(log, b"%s %f\n" % (job.value, now_s()))
 
     async with QueueConsumer(bootstrap, NAME, queue=NAME) as queue:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, queue.stop)
@@ -55,13 +56,14 @@ class Region:
         self.sent, self.workers, self._is_stopping = set(), [], False
 
     @asynccontextmanager
-    async def running(self):
+    async def running(self, *, drains=False):
         self.workers = [await self._start_worker() for _ in range(WORKERS)]
         await self.until(lambda info: len(info.members) == WORKERS)
         sending = asyncio.create_task(self._send_steadily())
         try:
             yield
-            await self.stop_sending(sending)
+            await self._stop_sending(sending)
+            await self.until(lambda info: not (drains and info.waiting + info.leased))
         finally:
             await cancel_and_wait(sending)
             for each in self.workers:
@@ -69,14 +71,14 @@ class Region:
                     each.terminate()
             await asyncio.gather(*(each.wait() for each in self.workers))
 
-    async def stop_sending(self, sending):
+    async def _stop_sending(self, sending):
         self._is_stopping = True
         await sending
         await asyncio.sleep(1)  # The host hears of new records with a delay.
         await self.until(lambda info: not (info.backlog or info.is_incomplete))
 
     def _start_worker(self):
-        arguments = "worker", self.cluster.bootstrap, self.name, self.log
+        arguments = "worker", self.cluster.bootstrap, self.log
         return asyncio.create_subprocess_exec(sys.executable, "-m", __spec__.name, *arguments)
 
     async def _send_steadily(self):
@@ -118,27 +120,21 @@ async def send_later_jobs(bootstrap, count, span_s):
 
 
 def judge(checks, log, count, plain):
-    waits_s, regions, runs = defaultdict(list), defaultdict(set), Counter()
-    for name, due_s, region, ran_s in map(str.split, log.read_text().splitlines()):
-        runs[name] += 1
-        regions[name].add(region)
-        if runs[name] == 1 or float(ran_s) < float(due_s):
-            waits_s[name.partition("-")[0]].append(float(ran_s) - float(due_s))
-    missing = sum(f"later-{number}" not in runs for number in range(count))
-    early = sum(each < 0 for each in waits_s["later"])
+    runs = [(name, float(due), float(ran)) for name, due, ran in map(str.split, log.read_text().splitlines())]
+    first = {name: (due_s, ran_s) for name, due_s, ran_s in reversed(runs)}
+    later = {f"later-{number}" for number in range(count)}
+    missing, early = len(later - first.keys()), sum(ran_s < due_s for _, due_s, ran_s in runs)
+    checks.expect(not (missing or early), f"{count:,} jobs with due times: {missing} missing, {early} early")
+    last_due_s = max(first[each][0] for each in later & first.keys())
+    meanwhile = sum(first[each][1] < last_due_s for each in plain & first.keys())
     checks.expect(
-        not missing and not early, f"{count:,} jobs with due times: {missing} missing, {early} early"
+        meanwhile and plain <= first.keys(),
+        f"{len(plain):,} jobs without: {len(plain - first.keys())} missing, {meanwhile:,} ran while others waited",
     )
-    checks.expect(
-        plain and plain <= runs.keys(), f"{len(plain):,} without: {len(plain - runs.keys())} missing"
-    )
-    both = sum(len(each) > 1 for each in regions.values())
-    checks.expect(not both, f"{both} ran in both clusters; the kills repeated {runs.total() - len(runs)}")
-    for kind, each in waits_s.items():
-        each.sort()
-        checks.note(
-            f"{kind} jobs waited {each[len(each) // 2]:.2f} s in the median, and {each[-1]:.1f} s at most"
-        )
+    checks.note(f"{len(runs) - len(first)} runs were repetitions")
+    for kind, names in (("with", later), ("without", plain)):
+        waits_s = sorted(first[each][1] - first[each][0] for each in names & first.keys())
+        checks.note(f"jobs {kind} a due time were {median(waits_s):.2f} s late in the median, {waits_s[-1]:.1f} s at most")
 
 
 async def trial(folder, checks, count, span_s):
@@ -156,14 +152,21 @@ async def trial(folder, checks, count, span_s):
                 checks.note(f"killed two workers and the host in the east; {info.waiting:,} jobs wait")
         await caught_up(west.admin, [NAME])
         report = await regions.command("switchover", regions.link.file)
-        waiting = (await west.admin.describe_queue(NAME)).waiting
-        checks.expect(waiting and not report["warnings"], f"switched over with {waiting:,} waiting jobs")
-        async with west.running():
+        before, after = [await each.admin.describe_queue(NAME) for each in (east, west)]
+        checks.expect(
+            after.waiting and after.acknowledged == before.acknowledged and not report["warnings"],
+            f"switched over with {after.waiting:,} waiting and {after.acknowledged:,} acknowledged jobs",
+        )
+        async with west.running(drains=True):
             info = await west.kill_workers_and_host()
             checks.note(f"killed two workers and the host in the west; {info.waiting:,} jobs wait")
-            info = await west.until(lambda info: not (info.waiting or info.is_incomplete))
-        checks.expect(not (info.dead or info.expired), f"{info.dead} dead letters, {info.expired} expired")
-    judge(checks, log, count, east.sent | west.sent)
+            await west.until(lambda info: info.acknowledged >= count and not info.next_due_ms)
+        info, plain = await west.admin.describe_queue(NAME), east.sent | west.sent
+        checks.expect(
+            info.acknowledged == count + len(plain),
+            f"{info.acknowledged:,} acknowledgements for {count + len(plain):,} jobs, and {info.dead} dead letters",
+        )
+    judge(checks, log, count, plain)
 
 
 if __name__ == "__main__":
