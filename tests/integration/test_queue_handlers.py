@@ -427,7 +427,7 @@ def test_the_letter_of_a_job_that_failed_in_a_child_has_the_childs_traceback(sta
     texts = [
         dict(each.headers)["error.traceback"].decode() for each in stage.cluster.records(f"{stage.name}.dead")
     ]
-    assert ["in end_as" in each and "parent.py" not in each for each in texts] == [True, True]
+    assert ["in end_as" in each and "queues/" not in each for each in texts] == [True, True]
 
 
 def test_children_in_a_django_test_get_a_warning_about_the_real_database(stage, caplog, monkeypatch):

@@ -12,7 +12,6 @@ import os
 import random
 import signal
 import sys
-from collections import Counter, defaultdict
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from statistics import median
@@ -129,12 +128,14 @@ def judge(checks, log, count, plain):
     meanwhile = sum(first[each][1] < last_due_s for each in plain & first.keys())
     checks.expect(
         meanwhile and plain <= first.keys(),
-        f"{len(plain):,} jobs without: {len(plain - first.keys())} missing, {meanwhile:,} ran while others waited",
+        f"{len(plain):,} jobs without: {len(plain - first.keys())} missing, {meanwhile:,} ran meanwhile",
     )
     checks.note(f"{len(runs) - len(first)} runs were repetitions")
     for kind, names in (("with", later), ("without", plain)):
         waits_s = sorted(first[each][1] - first[each][0] for each in names & first.keys())
-        checks.note(f"jobs {kind} a due time were {median(waits_s):.2f} s late in the median, {waits_s[-1]:.1f} s at most")
+        checks.note(
+            f"lateness {kind} a due time: median {median(waits_s):.2f} s, at most {waits_s[-1]:.1f} s"
+        )
 
 
 async def trial(folder, checks, count, span_s):
@@ -164,7 +165,7 @@ async def trial(folder, checks, count, span_s):
         info, plain = await west.admin.describe_queue(NAME), east.sent | west.sent
         checks.expect(
             info.acknowledged == count + len(plain),
-            f"{info.acknowledged:,} acknowledgements for {count + len(plain):,} jobs, and {info.dead} dead letters",
+            f"{info.acknowledged:,} acknowledgements for {count + len(plain):,} jobs; {info.dead} dead",
         )
     judge(checks, log, count, plain)
 

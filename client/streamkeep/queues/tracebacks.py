@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from traceback import format_exception
+from types import TracebackType
 
 from streamkeep._topics.dead_letters import MAX_FACT_CHARACTERS
 
@@ -19,11 +20,19 @@ def traceback_of(error: BaseException) -> str:
         return ""
     text = "".join(
         part if len(part) <= _PART_CHARACTERS else f"{part[:_PART_CHARACTERS]}...\n"
-        for part in format_exception(error)
+        for part in format_exception(type(error), error, _from_handler(error.__traceback__))
     )
     if len(text) <= MAX_FACT_CHARACTERS:
         return text
     return "...\n" + text[4 - MAX_FACT_CHARACTERS :].partition("\n")[2]
+
+
+def _from_handler(trace: TracebackType | None) -> TracebackType | None:
+    """Skip the frames through which the SDK has called the handler, unless there are no others."""
+    first = trace
+    while first is not None and str(first.tb_frame.f_globals.get("__name__")).startswith("streamkeep."):
+        first = first.tb_next
+    return first or trace
 
 
 def set_traceback(error: BaseException, text: str) -> None:

@@ -34,7 +34,7 @@ def test_a_letter_has_the_end_of_the_traceback_without_locals(depth, message):
         await world.send([b"job"])
         text = dict((await bury(world, depth=depth, message=message)).headers)["error.traceback"].decode()
         assert "raise KeyError(message" in text and text.splitlines()[-1].startswith("KeyError: ")
-        assert len(text) <= 4_000 and "4111" not in text
+        assert len(text) <= 4_000 and "4111" not in text and "handlers.py" not in text
 
     on_cluster(story)
 

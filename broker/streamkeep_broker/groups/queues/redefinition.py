@@ -27,18 +27,17 @@ def advice_on_change(name: str, old: QueueDefinition, new: QueueDefinition) -> s
             f"A queue has one topic, so the jobs of {new.topic} need a queue with another name, which runs "
             "all that the topic holds, from the beginning."
         )
-    options = {
-        "order": lambda each: "key" if each.orders_by_key else "none",
-        "delay": lambda each: f"{each.delay_ms}ms" if each.HasField("delay_ms") else "none",
-        "dead-letters": lambda each: each.dead_letters,
-    }
-    changed = " ".join(
-        f"--{option} {text(new)}" for option, text in options.items() if text(new) != text(old)
-    )
+    changed = " ".join(each for each in _options(new) if each not in _options(old))
     return (
         "Use the same definition everywhere, or change the queue and keep its position: stop its workers, "
         f"and run `streamctl queue alter {quote(name)} {changed}`."
     )
+
+
+def _options(definition: QueueDefinition) -> tuple[str, ...]:
+    order = "key" if definition.orders_by_key else "none"
+    delay = f"{definition.delay_ms}ms" if definition.HasField("delay_ms") else "none"
+    return f"--order {order}", f"--delay {delay}", f"--dead-letters {definition.dead_letters}"
 
 
 def drop_order(name: str, state: QueueState, dispatcher: Dispatcher) -> None:
