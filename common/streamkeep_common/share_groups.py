@@ -5,6 +5,7 @@ A share group has one queue for each topic. `QueueDefinition.share_group` says w
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from hashlib import sha256
 
 from streamkeep_common.limits import MAX_GROUP_NAME
@@ -12,6 +13,10 @@ from streamkeep_proto.v1.queues_pb2 import QueueDefinition
 
 SHARE_PROTOCOL_TYPE = "share"
 """The protocol type that identifies a share group in listings, unless the group is a classic one."""
+
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+COPY_RECORD = "errors.deadletterqueue.copy.record.enable"
+DEAD_LETTER_CONFIGS = (DEAD_LETTER_TOPIC, COPY_RECORD)
 
 _SEPARATOR = ".share."
 
@@ -35,6 +40,11 @@ def share_queue_definition(group: str, topic: str) -> QueueDefinition:
 def owning_group(name: str, definition: QueueDefinition | None) -> str:
     """Return the name by which ACLs and selections know a group: a share group's name for its queues."""
     return name if definition is None else definition.share_group or name
+
+
+def describe_offsets(ranges: Iterable[tuple[int, int]]) -> str:
+    """Format ranges, which exclude their ends, for the log: `3,5-8`."""
+    return ",".join(f"{start}-{end - 1}" if end - start > 1 else str(start) for start, end in ranges)
 
 
 def possible_owners(name: str) -> list[str]:

@@ -18,6 +18,7 @@ from streamkeep_proto.v1 import (
     replication_pb2,
     restore_points_pb2,
     settings_pb2,
+    share_groups_pb2,
     tier_pb2,
     transactions_pb2,
 )
@@ -35,6 +36,7 @@ PROTOS = (
     replication_pb2,
     restore_points_pb2,
     settings_pb2,
+    share_groups_pb2,
     tier_pb2,
     transactions_pb2,
 )

@@ -28,6 +28,7 @@ from streamkeep_proto.v1.group_records_pb2 import (
     OffsetRecord,
     QueueSlot,
 )
+from streamkeep_proto.v1.groups_pb2 import ConfigSetter
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition
 
 Partition = tuple[bytes, int]
@@ -322,6 +323,8 @@ class Groups:
         self._groups: dict[str, Group] = {}
         self.configs: dict[str, Mapping[str, str]] = {}
         """The configs by group name. They are independent of whether the group exists."""
+        self.setters: dict[str, list[ConfigSetter]] = {}
+        """Who has set the dead-letter configs, for each name in `configs`."""
 
     def __iter__(self) -> Iterator[Group]:
         return iter(self._groups.values())
@@ -370,8 +373,10 @@ class Groups:
     def _set_configs(self, name: str, value: GroupRecordValue | None) -> None:
         if value is None:
             self.configs.pop(name, None)
+            self.setters.pop(name, None)
         else:
             self.configs[name] = dict(value.configs.values)
+            self.setters[name] = list(value.configs.setters)
 
 
 def assignment_record(

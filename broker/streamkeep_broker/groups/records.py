@@ -30,6 +30,7 @@ from streamkeep_proto.v1.group_records_pb2 import (
     QueueSlot,
     QueueSlotKey,
 )
+from streamkeep_proto.v1.groups_pb2 import ConfigSetter
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition
 
 Change = tuple[GroupRecordKey, GroupRecordValue | None]
@@ -41,9 +42,9 @@ def group_change(group: str, record: GroupRecord | None) -> Change:
     return GroupRecordKey(group=GroupKey(group=group)), value
 
 
-def configs_change(group: str, configs: Mapping[str, str]) -> Change:
+def configs_change(group: str, configs: Mapping[str, str], setters: Iterable[ConfigSetter] = ()) -> Change:
     """Return the record that stores the configs for a group name, or deletes them if there are none."""
-    value = GroupRecordValue(configs=GroupConfigsRecord(values=configs)) if configs else None
+    value = GroupRecordValue(configs=GroupConfigsRecord(values=configs, setters=setters)) if configs else None
     return GroupRecordKey(configs=GroupKey(group=group)), value
 
 

@@ -53,6 +53,7 @@ class GroupEnvironment:
     abort_transaction: AbortTransaction
     peers: Peers
     on_failure: Callable[[Exception], None]
+    share_delivery_limit: int = 5
 
 
 class GroupStore(Store):

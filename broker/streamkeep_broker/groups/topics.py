@@ -18,7 +18,7 @@ from streamkeep_common.image.features import TEAM_ACLS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_PATTERN
 from streamkeep_common.security.identity import interned
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
-from streamkeep_proto.v1.groups_pb2 import Subscription
+from streamkeep_proto.v1.groups_pb2 import ConfigSetter, Subscription
 
 MAX_PATTERN_MEMORY_BYTES = 1 << 20
 """The memory limit of one compiled topic subscription pattern."""
@@ -69,6 +69,14 @@ class Topics:
         decide, groups = self._authorizer().decide, interned(frozenset(member.principal_groups))
         return tuple(
             each for each in names if decide(member.principal, member.host, READ, TOPIC, each, groups).allowed
+        )
+
+    def allows(self, setter: ConfigSetter, operation: str, topic: str) -> bool:
+        if self._authorizer is None:
+            return True
+        groups = interned(frozenset(setter.groups))
+        return (
+            self._authorizer().decide(setter.principal, setter.host, operation, TOPIC, topic, groups).allowed
         )
 
     def groups_to_store(self, subscription: Subscription, principal_groups: Iterable[str]) -> list[str]:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.limits import MAX_RECORDS_BYTES
 from streamkeep_common.settings.kafka_names import MAX_LONG, ConfigType, parse_integer
 
 _MAX_INT: Final = 2**31 - 1
@@ -65,12 +66,17 @@ IGNORED_CONFIGS: Final = {
     "follower.replication.throttled.replicas": _REPLICAS,
     "internal.segment.bytes": _number(ConfigType.INT, -_MAX_INT - 1),
     "leader.replication.throttled.replicas": _REPLICAS,
+    "max.decompressed.message.bytes": _number(
+        ConfigType.INT, MAX_RECORDS_BYTES
+    ),  # Every batch has that limit.
     "message.downconversion.enable": _BOOLEAN,
     "message.format.version": _matching(
         ConfigType.STRING, r"[0-9]+(\.[0-9]+){1,3}(-IV[0-9]+)?", "a Kafka version such as 3.0-IV1"
     ),
     "message.timestamp.difference.max.ms": _number(ConfigType.LONG, 0),
     "preallocate": _BOOLEAN,
+    "remote.copy.lag.bytes": _number(ConfigType.LONG, -1),
+    "remote.copy.lag.ms": _number(ConfigType.LONG, -1),
     "remote.log.copy.disable": _matching(
         ConfigType.BOOLEAN,
         "(?i)false",

@@ -40,13 +40,14 @@ from streamkeep_broker.kafka.wire.handshake import (
     SupportedFeature,
 )
 from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
 
 _FEATURES: Final = (
     ("transaction.version", 2, KAFKA_TRANSACTIONS_FEATURE_LEVEL),
     ("share.version", 1, SHARE_GROUPS_FEATURE_LEVEL),
+    ("share.version", 2, SHARE_DELIVERY_FEATURE_LEVEL),
 )
-"""Kafka's features, each with its version and the feature level that enables it."""
+"""Kafka's features, each with its ascending versions and the feature levels that enable them."""
 
 
 class VersionHandlers(Handlers):
@@ -59,14 +60,14 @@ class VersionHandlers(Handlers):
         if call.version >= 4:  # Older clients reject a feature whose minimum version is 0.
             response.supported_features = [
                 SupportedFeature(name=name, min_version=0, max_version=version)
-                for name, version, _ in _FEATURES
+                for name, version in {name: version for name, version, _ in _FEATURES}.items()
             ]
         if level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
+            enabled = {name: version for name, version, since in _FEATURES if level >= since}
             response.finalized_features_epoch = level
             response.finalized_features = [
                 FinalizedFeature(name=name, max_version_level=version, min_version_level=version)
-                for name, version, since in _FEATURES
-                if level >= since
+                for name, version in enabled.items()
             ]
         return response
 

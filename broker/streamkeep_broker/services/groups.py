@@ -30,6 +30,7 @@ from streamkeep_proto.v1.groups_pb2 import (
     AlterGroupConfigsResponse,
     CommitOffsetsRequest,
     CommitOffsetsResponse,
+    ConfigSetter,
     DeleteGroupsRequest,
     DeleteGroupsResponse,
     DeleteOffsetsRequest,
@@ -240,16 +241,20 @@ class GroupsService:
     ) -> DescribeGroupConfigsResponse:
         try:
             async with self._host.confirmed(request.group) as shard:
-                return DescribeGroupConfigsResponse(configs=shard.store.groups.configs.get(request.group))
+                name, groups = request.group, shard.store.groups
+                return DescribeGroupConfigsResponse(
+                    configs=groups.configs.get(name), setters=groups.setters.get(name)
+                )
         except StreamkeepError as error:
             return DescribeGroupConfigsResponse(error=self._error(request.group, error))
 
     async def alter_configs(
-        self, request: AlterGroupConfigsRequest, _call: CallInfo
+        self, request: AlterGroupConfigsRequest, call: CallInfo
     ) -> AlterGroupConfigsResponse:
+        caller = ConfigSetter(principal=call.principal, host=call.host, groups=sorted(call.groups))
         try:
             async with self._host.confirmed(request.group) as shard:
-                shard.shares.alter_configs(request)
+                shard.shares.alter_configs(request, caller)
         except StreamkeepError as error:
             return AlterGroupConfigsResponse(error=self._error(request.group, error))
         return AlterGroupConfigsResponse()

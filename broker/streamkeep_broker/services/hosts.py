@@ -21,6 +21,8 @@ from streamkeep_broker.services.lag_monitor import LagMonitor
 from streamkeep_broker.services.offsets import OffsetsService
 from streamkeep_broker.services.queues import QueuesService
 from streamkeep_broker.services.restore_points import RestorePointsService
+from streamkeep_broker.services.share_arbiter import ArbiterService
+from streamkeep_broker.services.share_letters import DeadLettersService
 from streamkeep_broker.services.transaction_participants import ParticipantsService
 from streamkeep_broker.services.transactional_writes import abort_overtaken
 from streamkeep_broker.services.transactions import TransactionsService, transaction_service
@@ -29,8 +31,8 @@ from streamkeep_broker.transactions.host_calls import HostCalls
 from streamkeep_broker.transactions.markers import MarkerSender
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.image import GROUPS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL, ClusterImage
-from streamkeep_common.methods import LIST_OFFSETS
-from streamkeep_common.seams import Clock, Network
+from streamkeep_common.methods import ARBITRATE, LIST_OFFSETS, SHARE_GROUP_SERVICE, WRITE_DEAD_LETTERS
+from streamkeep_common.seams import Clock, Network, Service
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
 from streamkeep_common.settings import BrokerSettings
 
@@ -95,11 +97,20 @@ class Hosts:
             self.peers, self.groups, self.transactions, leadership_check, self._clock
         ).service()
         self.queue_service = QueuesService(self.groups).service()
+        self.arbiter = ArbiterService(self._clock)
+        prefix = self._settings.kafka_share_dead_letter_prefix
+        letters = DeadLettersService(self._partitions, lambda: self.peers.image, prefix)
+        self.share_service = Service(
+            name=SHARE_GROUP_SERVICE,
+            unary={WRITE_DEAD_LETTERS: letters.write},
+            streams={ARBITRATE: self.arbiter.handle},
+        )
         self._local_handlers: dict[UnaryMethod[Any, Any], UnaryHandler] = {
             LIST_OFFSETS: self._offsets.list_offsets,
             **self.group_service.service().unary,
             **self.group_service.config_service().unary,
             **self.queue_service.unary,
+            **self.share_service.unary,
             **self.restore_point_service.unary,
             **self.transaction_service.unary,
         }
@@ -156,6 +167,7 @@ class Hosts:
             abort_transaction=self.transaction_calls.abort_for_group,
             peers=self.peers,
             on_failure=on_failure,
+            share_delivery_limit=self._settings.kafka_share_delivery_limit,
         )
         return GroupHost(environment)
 

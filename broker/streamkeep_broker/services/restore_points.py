@@ -178,7 +178,7 @@ class RestorePointsService:
             if is_selected(group.share_group or group.name)
         )
         configs = (
-            GroupConfigs(group=name, values=values)
+            GroupConfigs(group=name, values=values, setters=shard.store.groups.setters[name])
             for shard in shards.values()
             for name, values in shard.store.groups.configs.items()
             if is_selected(name)

@@ -275,7 +275,7 @@ class _Creation:
         hidden = await self._hidden_topics() if backup.acls else []
         backup.scope.CopyFrom(BackupScope(left_out=left_out, has_hidden_topics=bool(hidden)))
         backup.warnings.extend(
-            [*hidden, *await units.divided_by_backup(self._client, selected, left_out, point.groups)]
+            [*hidden, *await units.divided_by_backup(self._client, selected, left_out, point)]
         )
         if self._mirrors:
             backup.warnings.append(f"the backup leaves out the mirrors {listed(self._mirrors)}")

@@ -24,16 +24,16 @@ from streamkeep_common.mirroring import is_being_restored
 from streamkeep_common.topics import SCHEMAS_TOPIC, STREAMS_SUFFIXES, is_internal
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.restore_points_pb2 import GroupPoint
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
 async def divided_by_backup(
-    client: Client, selected: Collection[str], left_out: Collection[str], groups: Iterable[GroupPoint]
+    client: Client, selected: Collection[str], left_out: Collection[str], point: RestorePoint
 ) -> list[str]:
     """Return a warning for everything that belongs with the selected topics, but is left out."""
     found = await find_applications({*selected, *left_out}, partial(read_from, client)) if left_out else []
     others = await without_unused_registry(client, set(left_out))
-    return messages(missing_companions(Selection(set(selected), others, found), groups))
+    return messages(missing_companions(Selection(set(selected), others, found), point.groups, point.configs))
 
 
 async def affected_by_restore(
@@ -57,7 +57,7 @@ async def affected_by_restore(
         others.discard(SCHEMAS_TOPIC)
     selection = Selection(taken, others, applications, set(renamed) - {SCHEMAS_TOPIC})
     return [
-        *missing_companions(selection, backup.stored.point.groups),
+        *missing_companions(selection, backup.stored.point.groups, backup.stored.point.configs),
         *(findings.APPLICATION_WHOLE(group=each.name) for each in applications if each.topics <= taken),
         *_of_connectors(await find_connectors(names, read) if restored else (), taken),
     ]

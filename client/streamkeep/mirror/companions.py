@@ -6,8 +6,9 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from streamkeep_common.findings import Finding, Kind, Severity
+from streamkeep_common.share_groups import DEAD_LETTER_TOPIC
 from streamkeep_common.topics import SCHEMAS_TOPIC
-from streamkeep_proto.v1.restore_points_pb2 import GroupPoint
+from streamkeep_proto.v1.restore_points_pb2 import GroupConfigs, GroupPoint
 
 if TYPE_CHECKING:
     from streamkeep._topics.applications import Application
@@ -24,13 +25,19 @@ DEAD_LETTERS_APART: Final = Kind(
     "the dead letters in {topics} do not move with their queues {groups}; if they are brought together "
     "later, handled letters may count as dead again, and a redrive repeats those jobs",
 )
+SHARE_LETTERS_APART: Final = Kind(
+    "share-dead-letters-apart",
+    Severity.WARNING,
+    "the share groups {groups} move without their dead-letter topics {topics}: those letters stay behind, "
+    "and rejected records wait until such a topic can be written",
+)
 APPLICATION_DIVIDED: Final = Kind(
     "application-divided",
     Severity.WARNING,
     "only a part of the Streams application {group} is included, without {topics}: it may repeat or lack "
     "results, and if its offsets and its state no longer belong together, it stops and says how to go on",
 )
-KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, APPLICATION_DIVIDED)
+KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, SHARE_LETTERS_APART, APPLICATION_DIVIDED)
 
 
 class Selection(NamedTuple):
@@ -46,21 +53,28 @@ class Selection(NamedTuple):
     """Topics whose records are taken under another name, and so without their queues and applications."""
 
 
-def missing_companions(selection: Selection, groups: Iterable[GroupPoint]) -> Iterator[Finding]:
+def missing_companions(
+    selection: Selection, groups: Iterable[GroupPoint], configs: Iterable[GroupConfigs] = ()
+) -> Iterator[Finding]:
     """Yield a warning wherever the selection parts records from their schemas, a queue from its dead letters,
-    or an application from one of its topics. `groups` are the groups and queues of a restore point.
+    or an application from one of its topics. `groups` and `configs` are those of a restore point.
     """
     topics, others = selection.topics, selection.others
     if (topics or selection.renamed) and SCHEMAS_TOPIC in others:
         yield SCHEMAS_APART(topic=SCHEMAS_TOPIC)
-    moving = set()
+    moving, shares = set(), dict[str, bool]()
     for group in groups:
         if moves := any(each.topic in topics for each in group.topics):
             moving.add(group.group)
+        if name := group.queue.share_group:
+            shares[name] = moves or shares.get(name, False)
         letters = group.queue.dead_letters
         has_letters = group.queue_state.dead_letters_id or letters in topics or letters in others
         if has_letters and moves != (letters in topics):
             yield DEAD_LETTERS_APART(topic=letters, group=group.group)
+    for name, letters in sorted({(it.group, it.values.get(DEAD_LETTER_TOPIC, "")) for it in configs}):
+        if letters and shares.get(name) and letters not in topics:
+            yield SHARE_LETTERS_APART(topic=letters, group=name)
     for each in selection.applications:
         if each.name in moving or not each.topics.isdisjoint(topics):
             yield from (APPLICATION_DIVIDED(group=each.name, topic=it) for it in sorted(each.topics & others))

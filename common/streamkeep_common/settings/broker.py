@@ -320,6 +320,13 @@ BROKER_SETTINGS = SettingsTable(
             "group's `share.heartbeat.interval.ms` overrides this.",
         ),
         (
+            "kafka_share_dead_letter_prefix",
+            Text(),
+            "dlq.",
+            "The names of share groups' dead-letter topics must begin with this. If it is empty, any name "
+            "is allowed.",
+        ),
+        (
             "kafka_max_connections",
             Integer(1, 1_000_000),
             "10000",
@@ -385,6 +392,7 @@ class BrokerSettings(AuthorizationSettings):
     kafka_share_delivery_limit: int
     kafka_share_session_timeout_ms: int
     kafka_share_heartbeat_interval_ms: int
+    kafka_share_dead_letter_prefix: str
     kafka_max_connections: int
 
     listeners: tuple[ListenerSettings, ...] = ()

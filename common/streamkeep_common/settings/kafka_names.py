@@ -125,6 +125,12 @@ def _fraction(text: str) -> float:
 _ROWS: Final = (
     TopicConfig("cleanup.policy", "cleanup_policy", ConfigType.LIST),
     TopicConfig("delete.retention.ms", "delete_retention_ms", ConfigType.LONG),
+    TopicConfig(
+        "errors.deadletterqueue.group.enable",
+        "share_dead_letters",
+        ConfigType.BOOLEAN,
+        {"true": "on", "false": "off"},
+    ),
     TopicConfig("index.interval.bytes", "index_interval_bytes", ConfigType.INT, is_size=True),
     TopicConfig("local.retention.bytes", "local_retention_bytes", ConfigType.LONG),
     TopicConfig("local.retention.ms", "local_retention_ms", ConfigType.LONG),

@@ -191,6 +191,12 @@ TOPIC_SETTINGS = SettingsTable(
             "The leader of a tiered partition rolls its active segment for upload once records have waited "
             "in it for this long. Default 1 hour.",
         ),
+        (
+            "share_dead_letters",
+            Choice(("off", "on")),
+            "off",
+            "Whether brokers may write the dead letters of share groups to this topic.",
+        ),
     ],
 )
 
@@ -222,6 +228,7 @@ class TopicSettings:
     local_retention_ms: int
     local_retention_bytes: int
     tier_upload_ms: int
+    share_dead_letters: Literal["off", "on"]
 
     @property
     def compacts(self) -> bool:

@@ -11,6 +11,7 @@ from streamkeep_common.image import (
     TopicImage,
 )
 from streamkeep_common.image.defaults import BUILT_IN, lookup, taken_by
+from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL
 from streamkeep_common.image.model import Defaults
 from streamkeep_common.settings import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, Origin, described
 from streamkeep_common.settings.topic import NO_CLEANUP
@@ -50,6 +51,8 @@ def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> No
         check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, f"{CLEANUP_POLICY}={NO_CLEANUP}")
     for name in sorted(COMPACTION_SETTINGS.intersection(settings)):
         check_level(image, COMPACTION_FEATURE_LEVEL, f"setting {name}")
+    if "share_dead_letters" in settings:
+        check_level(image, SHARE_DELIVERY_FEATURE_LEVEL, "setting share_dead_letters")
 
 
 def _value(topic: TopicImage, name: str) -> str:

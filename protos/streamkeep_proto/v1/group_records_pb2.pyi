@@ -357,18 +357,24 @@ class GroupConfigsRecord(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     VALUES_FIELD_NUMBER: _builtins.int
+    SETTERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Values by Kafka's names, such as `share.auto.offset.reset`. At least one."""
+
+    @_builtins.property
+    def setters(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.ConfigSetter]:
+        """As in DescribeGroupConfigsResponse."""
 
     def __init__(
         self,
         *,
         values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        setters: _abc.Iterable[_groups_pb2.ConfigSetter] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["values", b"values"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["setters", b"setters", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1687,6 +1687,7 @@ class DescribeGroupConfigsResponse(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     CONFIGS_FIELD_NUMBER: _builtins.int
+    SETTERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """NOT_LEADER, GROUP_LOADING; absent on success."""
@@ -1695,19 +1696,56 @@ class DescribeGroupConfigsResponse(_message.Message):
     def configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The values that are set, by Kafka's names. The brokers' settings supply the others."""
 
+    @_builtins.property
+    def setters(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigSetter]:
+        """Who has set the dead-letter configs. Brokers write a letter only if all of them could."""
+
     def __init__(
         self,
         *,
         error: _errors_pb2.Error | None = ...,
         configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        setters: _abc.Iterable[Global___ConfigSetter] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "setters", b"setters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeGroupConfigsResponse: _TypeAlias = DescribeGroupConfigsResponse  # noqa: Y015
+
+@_typing.final
+class ConfigSetter(_message.Message):
+    """The identity with which someone has set a share group's dead-letter configs. Requires feature level 20."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """As in ACLs, such as `User:ann`."""
+    host: _builtins.str
+    """The IP address from which the request came."""
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The groups of the principal's token, sorted."""
+
+    def __init__(
+        self,
+        *,
+        principal: _builtins.str = ...,
+        host: _builtins.str = ...,
+        groups: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "host", b"host", "principal", b"principal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfigSetter: _TypeAlias = ConfigSetter  # noqa: Y015
 
 @_typing.final
 class AlterGroupConfigsRequest(_message.Message):
@@ -1741,6 +1779,7 @@ class AlterGroupConfigsRequest(_message.Message):
     REPLACES_FIELD_NUMBER: _builtins.int
     CREATES_SHARE_GROUP_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    SETTERS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     replaces: _builtins.bool
@@ -1757,6 +1796,12 @@ class AlterGroupConfigsRequest(_message.Message):
     def reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The configs to return to their defaults."""
 
+    @_builtins.property
+    def setters(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigSetter]:
+        """Further setters besides the caller, whose rights also limit the dead letters. Links and restores pass on those of
+        the source, so that a copy allows nothing that the original did not.
+        """
+
     def __init__(
         self,
         *,
@@ -1766,10 +1811,11 @@ class AlterGroupConfigsRequest(_message.Message):
         replaces: _builtins.bool = ...,
         creates_share_group: _builtins.bool = ...,
         validate_only: _builtins.bool = ...,
+        setters: _abc.Iterable[Global___ConfigSetter] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "creates_share_group", b"creates_share_group", "group", b"group", "replaces", b"replaces", "reset", b"reset", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "creates_share_group", b"creates_share_group", "group", b"group", "replaces", b"replaces", "reset", b"reset", "setters", b"setters", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -163,6 +163,8 @@ class Settlement(_message.Message):
     DELAYS_MS_FIELD_NUMBER: _builtins.int
     RELEASE_DELAYS_MS_FIELD_NUMBER: _builtins.int
     DISCARDED_FIELD_NUMBER: _builtins.int
+    REJECTED_FIELD_NUMBER: _builtins.int
+    EXHAUSTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     @_builtins.property
@@ -193,6 +195,16 @@ class Settlement(_message.Message):
     def discarded(self) -> Global___OffsetRanges:
         """Records that are dropped without a dead letter. Only for a share group's queue."""
 
+    @_builtins.property
+    def rejected(self) -> Global___OffsetRanges:
+        """Records that a share consumer has rejected. They are not delivered again, and are finished once the host has
+        stored their dead letters. Only for a share group's queue, from feature level 20 on.
+        """
+
+    @_builtins.property
+    def exhausted(self) -> Global___OffsetRanges:
+        """Likewise, records that have reached a share group's delivery limit."""
+
     def __init__(
         self,
         *,
@@ -204,10 +216,12 @@ class Settlement(_message.Message):
         delays_ms: _abc.Iterable[_builtins.int] | None = ...,
         release_delays_ms: _abc.Iterable[_builtins.int] | None = ...,
         discarded: Global___OffsetRanges | None = ...,
+        rejected: Global___OffsetRanges | None = ...,
+        exhausted: Global___OffsetRanges | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "number", b"number", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -640,6 +654,7 @@ class QueueInfo(_message.Message):
     IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     OUTCOMES_FIELD_NUMBER: _builtins.int
+    DEAD_LETTERED_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -649,7 +664,7 @@ class QueueInfo(_message.Message):
     leased: _builtins.int
     """The number of records that members hold."""
     waiting: _builtins.int
-    """The number of records that wait for their due time or for a member."""
+    """The number of records that wait for their due time, for a member, or for a share group's dead letter."""
     blocked: _builtins.int
     """The number of records that wait for an earlier record with the same key."""
     dead: _builtins.int
@@ -678,6 +693,8 @@ class QueueInfo(_message.Message):
     """The part of the backlog that cannot be read until an open transaction ends."""
     is_incomplete: _builtins.bool
     """The host has not heard some partition's current end from its leader, so `backlog` and `dead` may be too low."""
+    dead_lettered: _builtins.int
+    """The number of records that a share group has finished with a dead letter."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created, or last redefined."""
@@ -735,10 +752,11 @@ class QueueInfo(_message.Message):
         is_incomplete: _builtins.bool = ...,
         partitions: _abc.Iterable[Global___QueuePartitionInfo] | None = ...,
         outcomes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        dead_lettered: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
@@ -922,7 +940,8 @@ class QueueChange(_message.Message):
     """1 plus the topic's mirror generation when workers last finished records while it was a mirror; 0 = never."""
     letters: _builtins.int
     """The number of records that were settled as dead, less the dead letters that were since read for a redrive,
-    discarded or deleted. It says how many letters a deleted dead-letter topic had.
+    discarded or deleted. It says how many letters a deleted dead-letter topic had. For a share group's queue, it is
+    `QueueInfo.dead_lettered`.
     """
     @_builtins.property
     def cursors(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueCursor]:
@@ -948,7 +967,9 @@ class QueueChange(_message.Message):
 
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The number of its holder; 0 = waiting; -1 = finished; -2 = finished, but the next record with its key is unknown."""
+        """The number of its holder; 0 = waiting; -1 = finished; -2 = finished, but the next record with its key is unknown;
+        from feature level 20 on, -3 = rejected and -4 = exhausted, until its dead letter is stored.
+        """
 
     @_builtins.property
     def failures(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:

@@ -253,21 +253,27 @@ class GroupConfigs(_message.Message):
 
     GROUP_FIELD_NUMBER: _builtins.int
     VALUES_FIELD_NUMBER: _builtins.int
+    SETTERS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """The name of the group."""
     @_builtins.property
     def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The values that are set, by Kafka's names."""
 
+    @_builtins.property
+    def setters(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.ConfigSetter]:
+        """As in DescribeGroupConfigsResponse."""
+
     def __init__(
         self,
         *,
         group: _builtins.str = ...,
         values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        setters: _abc.Iterable[_groups_pb2.ConfigSetter] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "values", b"values"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "setters", b"setters", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

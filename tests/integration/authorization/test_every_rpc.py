@@ -48,7 +48,7 @@ RESOURCES = {
     "writer": {"topic": ["orders"], "transactional-id": [TRANSACTIONAL_ID]},
 }
 OF_BROKERS, OF_BOTH = (
-    r"\.(Broker|Group|GroupConfig|Queue|Transaction|Mirror|RestorePoint|Replication|Tier)Service/",
+    r"\.(Broker|Group|GroupConfig|ShareGroup|Queue|Transaction|Mirror|RestorePoint|Replication|Tier)Service/",
     r"\.(Settings|Authentication)Service/",
 )
 CONNECT_TOPICS = ["__connect", "__connect_offsets"]

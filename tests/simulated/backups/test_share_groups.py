@@ -13,9 +13,9 @@ from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep_broker.groups.host import GroupShard
-from streamkeep_common.methods import ALTER_QUEUE
-from streamkeep_common.share_groups import share_queue_definition, share_queue_name
-from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest
+from streamkeep_common.methods import ALTER_QUEUE, DESCRIBE_GROUP_CONFIGS
+from streamkeep_common.share_groups import DEAD_LETTER_TOPIC, share_queue_definition, share_queue_name
+from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest, DescribeGroupConfigsRequest
 from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, QueueChange
 from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointRequest
 from tests.simulated.mirror_operations.scenes import fail_over, said
@@ -223,3 +223,53 @@ async def test_restoring_a_deleted_topic_keeps_newer_configs_and_says_so(world):
     await world.east.admin.delete_topic("a")
     assert "group-configs-kept g" in said(await world.restore(world.east, topics=["a"]))
     assert (await progress(world.east), await configs(world.east)) == (BOTH, EARLIEST)
+
+
+LETTERS = {DEAD_LETTER_TOPIC: "dlq.g"}
+
+
+async def with_dead_letters(world, tier="off"):
+    await read_two_topics(world, tier=tier)
+    await world.create_topic("dlq.g", partitions=1, tier=tier, share_dead_letters="on")
+    await configure(world.east, "g", LIMIT | LETTERS, setters=[{"principal": "User:ann"}])
+
+
+@pytest.mark.parametrize("topics", [("a", "b"), ("*",)], ids=["apart", "together"])
+def test_a_link_carries_the_dead_letter_configs_with_their_setter_and_misses_their_topic(topics):
+    @with_a_bucket
+    async def story(world):
+        await with_dead_letters(world)
+        await world.run_link(config := world.config(*topics))
+        await world.sleep(FOLLOWS_S)
+        found = said(await world.operate(switchover, config))
+        assert ["share-dead-letters-apart" in each for each in found] == [True] * (len(topics) - 1)
+        host, request = group_host(world.west.client, "g"), DescribeGroupConfigsRequest(group="g")
+        copied = await host.call(DESCRIBE_GROUP_CONFIGS, request, timeout_s=30)
+        assert (copied.configs, [it.principal for it in copied.setters]) == (LIMIT | LETTERS, ["User:ann"])
+        if not found:
+            settings = (await world.west.admin.describe_topic("dlq.g")).settings
+            assert ("share_dead_letters", "on") in [(each.name, each.value) for each in settings]
+
+    story()
+
+
+@with_a_bucket
+async def test_a_backup_and_a_restore_say_when_they_leave_out_a_groups_dead_letters(world):
+    await with_dead_letters(world, tier="on")
+    assert "without their dead-letter topics dlq.g" in str((await world.back_up(topics=["a"])).warnings)
+    assert "dead-letter" not in str((await world.back_up()).warnings)
+    assert "share-dead-letters-apart" in str(said(await world.restore(topics=["a"], dry_run=True)))
+    assert "share-dead-letters-apart" not in str(said(await world.restore()))
+
+
+def test_a_destination_without_dead_letters_gets_the_rest_of_the_group_and_is_named(monkeypatch):
+    @with_a_bucket
+    async def story(world):
+        await world.east.admin.upgrade_features()
+        await with_dead_letters(world)
+        await world.run_link(config := world.config("a", "b"))
+        assert (await progress(world.west), await configs(world.west)) == (BOTH, LIMIT)
+        assert "group-not-set g" in said(await world.operate(fail_over, config, dry_run=True))
+
+    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 19)
+    story()

@@ -10,6 +10,7 @@ from streamkeep_broker.groups.queues.dispatcher import Dispatcher
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.letter_writer import LetterWriter
 from streamkeep_broker.groups.queues.state import NO_KEY
 from streamkeep_broker.groups.queues.workers import Workers
 from streamkeep_broker.kafka.data_path import share_fetch
@@ -74,6 +75,11 @@ def merge_each_lease(deliveries, correct=share_fetch.merge_batches):
 
 async def confirm_at_once(self):
     return self._outcomes
+
+
+async def settle_before_letter(self, plan, partition, letters, limit_bytes, *, correct=LetterWriter._write):
+    self._finish(partition, letters)
+    await correct(self, plan, partition, letters, limit_bytes)
 
 
 def _mutant(name, mistake, owner, attribute, broken, *, look=in_queues, first_seed=0):
@@ -156,5 +162,12 @@ MUTANTS = (
         ShareAcknowledge,
         "confirm",
         confirm_at_once,
+    ),
+    _mutant(
+        "share-settled-before-letter",
+        "a queue's host finishes a record before its dead letter is stored",
+        LetterWriter,
+        "_write",
+        settle_before_letter,
     ),
 )

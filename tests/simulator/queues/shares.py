@@ -1,7 +1,8 @@
 """A share group beside the queue: models of Kafka's share consumer, which speak the real protocol.
 
 Each session picks a broker and partitions. Its records are accepted, released, rejected, renewed, left to
-expire, or dropped with the connection.
+expire, or dropped with the connection. Two of them may be one consumer's. Most seeds have a dead-letter
+topic, which refuses letters now and then.
 """
 
 import asyncio
@@ -10,13 +11,14 @@ from contextlib import nullcontext, suppress
 from itertools import count
 from unittest.mock import patch
 
-from streamkeep import Producer
+from streamkeep import Consumer, Producer
 from streamkeep.errors import StreamkeepError
 from streamkeep_broker.kafka.relay.link import RelayLink
 from streamkeep_broker.kafka.relay.relay import Notice
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common.queues import offsets_in
-from streamkeep_common.share_groups import share_queue_name
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC, share_queue_name
+from tests.support.kafka.share_admin import RawShareGroup
 from tests.support.kafka.share_session import (
     ACCEPT,
     REJECT,
@@ -36,9 +38,10 @@ FINAL = "no record is delivered after its acceptance or rejection was confirmed"
 COUNTED = "a delivery count exceeds that of every confirmed release, and not the limit"
 ALONE = "a record's last delivery has a response to itself"
 FINISHED = "every record of a share group is accepted, or dropped and logged"
+LETTERED = "every record that a share group has given up has a dead letter, and no other has"
 RETRIABLE = "a share session gets only errors that clients recover from"
 
-GROUP, TOPIC = "sharers", "shared"
+GROUP, TOPIC, LETTERS = "sharers", "shared", "dlq.shared"
 QUEUE = share_queue_name(GROUP, TOPIC)
 PARTITIONS, CONSUMERS, BATCHES = 2, 3, 12
 LIMIT, LOCK_S, DRAIN_S = 4, 2, 120
@@ -60,7 +63,7 @@ EXPECTED_ERRORS = (
     ErrorCode.SHARE_SESSION_NOT_FOUND,
 )
 REQUIRED = (
-    "share host killed",
+    *("share host killed", "share letter written", "share letter refused"),
     *(f"share {each.name}" for each in (ACCEPT, RELEASE, REJECT, RENEW, *Notice, *EXPECTED_ERRORS)),
 )
 
@@ -72,6 +75,7 @@ class Shares:
         self._world, self._rng = world, world.simulation.rng(GROUP)
         self._require, self._note = world.ledger.require, world.simulation.note
         self._written, self._accepted, self._dropped = set(), set(), set()
+        self._has_letters, self._has_siblings = self._rng.random() < 0.7, self._rng.random() < 0.5
         self._confirmed = {}
         """The last confirmed acknowledgement of each record, except renewals, with its delivery count."""
 
@@ -80,13 +84,18 @@ class Shares:
         (self._topic_id,) = await subscribe(
             {each: self._connect(each) for each in self._world.brokers}, GROUP, [TOPIC]
         )
+        if self._has_letters:
+            await self._world.admin.create_topic(LETTERS, partitions=1, settings={"share_dead_letters": "on"})
+            configs = {DEAD_LETTER_TOPIC: LETTERS, COPY_RECORD: "true"}
+            assert not await RawShareGroup(self._connect(1), GROUP).configure(configs)
+        self._refusing = asyncio.create_task(self._refuse_letters())
         self._writing = asyncio.create_task(self._write())
         self._consumers = [asyncio.create_task(self._consume(number)) for number in range(CONSUMERS)]
 
     async def finish(self):
-        await self._writing
+        await asyncio.gather(self._writing, self._refusing)
         world, info, deadline_s = self._world, None, self._world.simulation.loop.time() + DRAIN_S
-        while info is None or info.acknowledged + info.discarded != len(self._written):
+        while info is None or info.acknowledged + info.discarded + info.dead_lettered != len(self._written):
             await asyncio.sleep(0.3)
             with suppress(StreamkeepError):
                 info = await world.admin.describe_queue(QUEUE)
@@ -95,14 +104,49 @@ class Shares:
         for each in self._consumers:
             if not each.cancel():
                 each.result()
-        missing = self._written - self._accepted - self._dropped
+        lettered = await self._read_letters(info) if self._has_letters else set()
+        missing = self._written - self._accepted - self._dropped - lettered
         is_counted = info.acknowledged <= len(self._accepted) and info.discarded <= len(self._dropped)
         self._require(is_counted and not missing, FINISHED, (sorted(missing), info))
         world.ledger.raise_violation()
 
+    async def _read_letters(self, info):
+        place, lettered = (LETTERS, 0), set()
+        end = (await self._world.admin.list_offsets({place: "latest"})).values_or_raise()[place].offset
+        async with Consumer(self._world.client) as reader:
+            await reader.assign([place])
+            async for letter in reader.records(until={place: end}):
+                self._note("share letter written")
+                source = tuple(
+                    int(dict(letter.headers)[f"__dlq.errors.{it}"]) for it in ("partition", "offset")
+                )
+                self._require(letter.value == b"%d:%d" % source, LETTERED, letter)
+                lettered.add(source)
+        final = {
+            kind: {at for at, it in self._confirmed.items() if it[0] == kind} for kind in (ACCEPT, REJECT)
+        }
+        is_right = final[REJECT] <= lettered and lettered.isdisjoint(final[ACCEPT])
+        is_counted = (info.dead_lettered, info.discarded) == (len(lettered), 0)
+        self._require(is_right and is_counted, LETTERED, (sorted(lettered), final, info))
+        return lettered
+
+    async def _refuse_letters(self):
+        for value in ("off", "on") * 2 if self._has_letters else ():
+            await asyncio.sleep(self._rng.uniform(0, 3))
+            while not await self._opt_in(value):
+                await asyncio.sleep(0.5)
+
+    async def _opt_in(self, value):
+        with suppress(StreamkeepError):
+            if value == "on" and (await self._world.admin.describe_queue(QUEUE)).problems:
+                self._note("share letter refused")
+            await self._world.admin.alter_topic_settings(LETTERS, set={"share_dead_letters": value})
+            return True
+        return False
+
     def logged(self, notice, ranges):
         self._note(f"share {notice.name}")
-        if notice is not Notice.EXPIRED:
+        if notice in (Notice.REJECTED, Notice.EXHAUSTED):
             self._dropped |= offsets_in(ranges)
 
     def _connect(self, broker):
@@ -125,11 +169,15 @@ class Shares:
 
     async def _consume(self, number):
         rng = self._world.simulation.rng(f"{GROUP}-{number}")
+        brokers, is_sibling = list(self._world.brokers), self._has_siblings and number > 0
+        if is_sibling:
+            brokers = brokers[:1] if number == 1 else brokers[1:]
         for attempt in count():
+            member = "siblings" if is_sibling else f"{number}-{attempt // 2}"
             partitions = rng.sample(range(PARTITIONS), rng.randint(1, PARTITIONS) if number else PARTITIONS)
             with suppress(OSError):
-                client = self._connect(broker := rng.choice(list(self._world.brokers)))
-                session = RawSession(client, GROUP, f"{number}-{attempt // 2}", {self._topic_id: partitions})
+                client = self._connect(broker := rng.choice(brokers))
+                session = RawSession(client, GROUP, member, {self._topic_id: partitions})
                 try:
                     await self._use(session, broker, rng)
                 finally:

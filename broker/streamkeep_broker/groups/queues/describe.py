@@ -9,7 +9,7 @@ from heapq import nlargest
 from itertools import islice
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
-from streamkeep_broker.groups.queues.state import WAITING
+from streamkeep_broker.groups.queues.state import PARKED, WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, QueuePartitionInfo, UnfinishedRecord
@@ -33,7 +33,8 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         undecided=sum(_undecided(queue, partition) for partition in sources),
         is_incomplete=not all(each.is_end_known for each in sources.values()),
         leased=sum(state.records[holder.number] for holder in state.holders.values()),
-        waiting=state.records[WAITING],
+        waiting=state.records[WAITING] + state.undeliverable,
+        dead_lettered=header.letters if queue.definition.share_group else 0,
         blocked=queue.dispatcher.blocked_total,
         dead=letters.count(first_dead, queue.reader.end_offset(DEAD_LETTERS)),
         acknowledged=header.acknowledged if queue.is_extended else None,
@@ -76,7 +77,7 @@ def unfinished_counts(queue: HostedQueue) -> Counter[int]:
     """Return the number of leased, waiting and blocked records in each partition."""
     counts: Counter[int] = Counter()
     for each in queue.state:
-        if each.state >= WAITING:
+        if each.state != PARKED:
             counts[each.partition] += each.end - each.start
     for (partition, _), behind in queue.dispatcher.blocked.items():
         counts[partition] += len(behind) // 2
@@ -135,6 +136,8 @@ def _describe_record(queue: HostedQueue, partition: int, offset: int) -> Unfinis
 
 
 def _problems(queue: HostedQueue, longest_wait_ms: int) -> Iterator[str]:
+    if (count := queue.state.undeliverable) and (problem := queue.letter_writer.problem):
+        yield f"dead letters are waiting ({count}): {problem}"
     if not queue.state.header.topic_id:
         yield f"topic {queue.definition.topic} does not exist"
     if queue.topic is not None and ((delay_ms := queue.definition.delay_ms) or longest_wait_ms):

@@ -28,11 +28,14 @@ from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.state import (
     END,
+    EXHAUSTED,
     NO_CURSOR,
     NO_HISTORY,
     NO_HOLDER,
     NO_KEY,
     PARKED,
+    REJECTED,
+    UNDELIVERABLE,
     WAITING,
     Cursor,
     History,
@@ -154,7 +157,7 @@ class Dispatcher:
         """The read position before and after each partition's latest reset."""
         self._orders_by_key = definition.orders_by_key
         # A share group's members are brokers. No record crashes them, and each takes only some partitions.
-        self._keeps_history = not definition.share_group
+        self._is_shared = bool(definition.share_group)
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self._workers = Workers(state)
@@ -229,6 +232,10 @@ class Dispatcher:
         if settlement.HasField("discarded"):
             for each in self.held(member_id, unpack_ranges(settlement.discarded)):
                 self.state.header.discarded += self._finish([each], "discarded")
+        for state, ranges in ((REJECTED, settlement.rejected), (EXHAUSTED, settlement.exhausted)):
+            for each in self.held(member_id, unpack_ranges(ranges)) if ranges.starts else ():
+                self.outcomes["undeliverable"] += each.end - each.start
+                self.state.put(each._replace(state=state, time_ms=0))
         delays_ms = settlement.release_delays_ms or repeat(0)
         for released, delay_ms in zip(unpack_ranges(settlement.released), delays_ms, strict=False):
             for each in self.held(member_id, [released]):
@@ -250,6 +257,16 @@ class Dispatcher:
             for each in ranges:
                 for run in self._runs_in_state(holder.number, *each):
                     self.state.header.acknowledged += self._finish(run, "acknowledged")
+
+    def finish_undeliverable(self, ranges: Iterable[OffsetRange], *, has_letters: bool) -> None:
+        """Finish the records among these that wait for dead letters, which are now stored or not wanted."""
+        header = self.state.header
+        for each in [found for offsets in ranges for found in self.state.between(*offsets)]:
+            if each.state in UNDELIVERABLE:
+                self.state.remove([each])
+                self.outcomes["dead" if has_letters else "discarded"] += (count := each.end - each.start)
+                header.letters += count if has_letters else 0
+                header.discarded += 0 if has_letters else count
 
     def release_except(self, member_id: str, kept: Iterable[OffsetRange]) -> None:
         """Make the records leased to the member available again, except those in `kept`.
@@ -285,7 +302,7 @@ class Dispatcher:
 
     def _wait(self, each: Range, outcome: str, due_ms: int = 0) -> None:
         self.outcomes[outcome] += each.end - each.start
-        history = each.history if self._keeps_history else NO_HISTORY
+        history = NO_HISTORY if self._is_shared else each.history
         self.state.put(each._replace(state=WAITING, time_ms=due_ms, history=history))
 
     def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
@@ -455,6 +472,8 @@ class Dispatcher:
         for partition in records.with_new_frames():
             if partition in self.state.cursors and partition not in self._rebuilding:
                 self._lease_new(turn, records, partition)
+                if self._is_shared and not self._workers.open:
+                    self._pass_markers(turn, records, partition)
         for lane in self._due.lanes(of_suspects=False):
             self._lease_due(turn, records, lane, is_sharing=False)
         return turn
@@ -530,6 +549,15 @@ class Dispatcher:
             self.state.set_cursor(partition, Cursor(end, frame.leader_epoch))
             turn.records_left -= 1
             turn.bytes_left -= frame.decoded_bytes // 8  # It may have been decoded without a lease.
+
+    def _pass_markers(self, turn: Turn, records: Records, partition: int) -> None:
+        """Pass the markers and aborted batches at the read position, so that they do not count as lag."""
+        while not turn.is_exhausted:
+            frame = records.new_frame(partition, self.state.cursors[partition].offset)
+            if frame is None or frame.is_data:
+                return
+            self.state.set_cursor(partition, Cursor(frame.next_offset, frame.leader_epoch))
+            turn.records_left -= 1
 
     def _admit(
         self, turn: Turn, partition: int, frame: Frame, offsets: Sequence[int], *, first: int, share: int

@@ -80,6 +80,10 @@ class DecodedFrames:
         self._limit_bytes = limit_bytes
         self._entries: OrderedDict[Frame, _Decoded] = OrderedDict()
 
+    @property
+    def is_crowded(self) -> bool:
+        return 2 * self.size_bytes > self._limit_bytes
+
     def get(self, frame: Frame) -> _Decoded:
         if (decoded := self._entries.get(frame)) is not None:
             self._entries.move_to_end(frame)
@@ -139,6 +143,14 @@ class Frame:
     @property
     def timestamps_ms(self) -> Sequence[int]:
         return self._columns.timestamps_ms if self._count else ()
+
+    def key_and_value(self, offset: int) -> tuple[bytes | None, bytes | None]:
+        """Return those of the record at `offset`, or neither if compaction has removed it."""
+        index = bisect_left(offsets := self.offsets, offset)
+        if index == len(offsets) or offsets[index] != offset:
+            return None, None
+        columns = self._columns
+        return None if columns.keys is None else columns.keys[index], columns.values[index]
 
     def letters_of(self, queue: str) -> Sequence[int]:
         """Return the offsets of the records that are dead letters of this queue."""

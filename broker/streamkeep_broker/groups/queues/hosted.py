@@ -18,7 +18,8 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
-from streamkeep_broker.groups.queues.links import Link, NoQuota, QueueStream, Quota
+from streamkeep_broker.groups.queues.letter_writer import LetterWriter
+from streamkeep_broker.groups.queues.links import Link, NoQuota, QueueStream, Quota, share_outcomes
 from streamkeep_broker.groups.queues.portable import export_state, import_state
 from streamkeep_broker.groups.queues.reader import UNKNOWN, TopicReader
 from streamkeep_broker.groups.queues.state import END, Cursor
@@ -51,6 +52,7 @@ MAX_FRESH_S = 60.0
 """How long a cached batch of a compacted topic is used at most, before it is fetched again."""
 WRITE_RETRY_S = 0.1
 RESPONSE_BYTES = 4 * MIB
+_FINAL_OUTCOMES = ("acknowledged", "dead", "discarded", "undeliverable")
 
 _logger = logging.getLogger(__name__)
 
@@ -95,6 +97,7 @@ class HostedQueue:
         self.reader = TopicReader(
             self, environment, cache, self._tasks, is_for_share_group=bool(self.definition.share_group)
         )
+        self.letter_writer = LetterWriter(self, store, environment)
         self._store = store
         self._membership = membership
         self._environment = environment
@@ -120,6 +123,8 @@ class HostedQueue:
 
     def start(self) -> None:
         self._tasks.spawn(self._run)
+        if self.definition.share_group:
+            self._tasks.spawn(self.letter_writer.run)
         self.follow_topics()
 
     def stop(self) -> None:
@@ -139,7 +144,7 @@ class HostedQueue:
         self._write()
 
     def _write(self) -> None:
-        finished_count = sum(self.dispatcher.outcomes[each] for each in ("acknowledged", "dead", "discarded"))
+        finished_count = sum(self.dispatcher.outcomes[each] for each in _FINAL_OUTCOMES)
         if finished_count != self._finished_count:
             self._finished_count = finished_count
             self.state.header.worked_in_mirror = self._mirror_mark or self.state.header.worked_in_mirror
@@ -175,6 +180,8 @@ class HostedQueue:
     def restore(self, change: QueueChange, topic_id: bytes, dead_letters_id: bytes) -> None:
         """Replace the state, and the group's offsets, with what `portable_state` returned elsewhere."""
         import_state(self.state, change, topic_id, dead_letters_id)
+        if self.definition.share_group:
+            self.state.header.letters = change.letters
         outcomes = self.dispatcher.outcomes
         self.dispatcher = Dispatcher(self.definition, self.state, name=self.group.name)
         self.dispatcher.outcomes = outcomes
@@ -190,7 +197,7 @@ class HostedQueue:
     def receive(self, member_id: str, stream: QueueStream, quota: Quota, request: QueueRequest) -> None:
         if self.definition.share_group:
             quota = NoQuota()
-        elif request.partitions or any(each.HasField("discarded") for each in request.settlements):
+        elif request.partitions or any(map(share_outcomes, request.settlements)):
             raise InvalidRequestError("only a share group's queue can filter partitions or discard records")
         link = self.links.get(member_id)
         if link is None or link.stream is not stream:
@@ -233,6 +240,7 @@ class HostedQueue:
                 await self._store_change()
                 for link, response, size_bytes in responses:
                     link.send(response, size_bytes)
+            self.letter_writer.wake()
             await self._woken.wait(wait_s)
 
     async def _store_change(self) -> None:

@@ -33,6 +33,11 @@ A member that follows the protocol stays well below this limit.
 """
 
 
+def share_outcomes(settlement: Settlement) -> list[str]:
+    """Return the names of the settlement's outcomes that only a share group's queue has."""
+    return [each for each in ("discarded", "rejected", "exhausted") if settlement.HasField(each)]
+
+
 class QueueStream(MemberStream, Protocol):
     """The connection over which a queue's host sends leases to one member."""
 
@@ -133,7 +138,7 @@ class Link:
         )
         for each in request.settlements:
             count = 1 + sum(map(check_ranges, (each.acknowledged, each.dead, each.released, each.retried)))
-            count += check_ranges(each.discarded) if each.HasField("discarded") else 0
+            count += sum(check_ranges(getattr(each, name)) for name in share_outcomes(each))
             delays_ms = each.delays_ms
             if len(delays_ms) != len(each.retried.starts) or max(delays_ms, default=0) > MAX_DELAY_MS:
                 raise InvalidRequestError(f"each retried range needs a delay of at most {MAX_DELAY_MS} ms")

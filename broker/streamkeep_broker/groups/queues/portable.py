@@ -46,8 +46,11 @@ def export_state(state: QueueState, max_bytes: int) -> tuple[QueueChange, bool]:
 
 
 def _unleased(each: Range) -> Range:
+    """A record that waits for its dead letter is delivered again too. If a state could ask for letters,
+    whoever may restore a queue could have records copied that they may not read.
+    """
     each = each._replace(history=each.history._replace(tried=0))
-    return each._replace(state=WAITING, time_ms=0) if each.state > WAITING else each
+    return each if each.state in (WAITING, PARKED) else each._replace(state=WAITING, time_ms=0)
 
 
 def check_state(change: QueueChange, partition_count: int, *, orders_by_key: bool) -> None:

@@ -187,14 +187,21 @@ class TopicReader:
 
     def with_new_frames(self) -> Iterable[int]:
         partitions = list(self._with_new_frames)
-        if partitions:
-            self._with_new_frames[partitions[0]] = self._with_new_frames.pop(partitions[0])
+        # Taking turns for each lease would evict every decoded batch before its next use.
+        if partitions and not self._cache.decoded.is_crowded:
+            self._send_to_back(partitions[0])
         return partitions
+
+    def _send_to_back(self, partition: int) -> None:
+        self._with_new_frames.pop(partition, None)
+        self._with_new_frames[partition] = None
 
     def new_frame(self, partition: int, offset: int) -> Frame | None:
         source = self.sources[partition]
         while source.ahead and source.ahead[0][0] <= offset:
             source.ahead_bytes -= source.ahead.popleft()[1]
+            if self._cache.decoded.is_crowded:
+                self._send_to_back(partition)
         self._grant_credit(source)
         if not source.ahead:
             self._with_new_frames.pop(partition, None)

@@ -27,6 +27,8 @@ FINISHED = -1
 # finished record until then prevents newer records with its key from being delivered out of order.
 PARKED = -2
 """The state of a finished record that is kept until the next record with the same key has been looked up."""
+REJECTED, EXHAUSTED = UNDELIVERABLE = -3, -4
+"""The states of a share group's records that are not delivered again, and wait for their dead letters."""
 
 NO_KEY = 0
 SUSPECT_LOSSES = 2
@@ -168,6 +170,11 @@ class QueueState:
 
     def __iter__(self) -> Iterator[Range]:
         return (each for _, ranges in self._ranges.values() for each in ranges)
+
+    @property
+    def undeliverable(self) -> int:
+        """The number of records that wait for their dead letters."""
+        return self.records[REJECTED] + self.records[EXHAUSTED]
 
     def first(self, partition: int) -> Range | None:
         """Return the partition's lowest range of unfinished records, or None."""

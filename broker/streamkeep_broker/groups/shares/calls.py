@@ -30,11 +30,13 @@ from streamkeep_proto.v1.broker_pb2 import (
     READ_COMMITTED,
     ListOffsetsRequest,
     OffsetPosition,
+    PartitionBatch,
 )
 from streamkeep_proto.v1.groups_pb2 import (
     CommitOffsetsRequest,
     DeleteGroupsRequest,
     DescribeGroupConfigsRequest,
+    DescribeGroupConfigsResponse,
     DescribeGroupsRequest,
     ListGroupsRequest,
     TopicOffsets,
@@ -46,6 +48,7 @@ from streamkeep_proto.v1.queues_pb2 import (
     JoinQueue,
     QueueInfo,
 )
+from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 _NOT_SHARED = (UnknownGroupError, AuthorizationFailedError)
 """The errors for a name that is neither a share group nor its queue. Brokers may describe nothing else."""
@@ -64,10 +67,26 @@ def host_of(image: ClusterImage, name: str) -> int:
 
 async def read_configs(peers: Peers, group: str) -> Mapping[str, str]:
     """Ask a group's host for the configs that are set."""
+    return (await describe_configs(peers, group)).configs
+
+
+async def describe_configs(peers: Peers, group: str) -> DescribeGroupConfigsResponse:
     request = DescribeGroupConfigsRequest(group=group)
     response = await peers.call(host_of(peers.image, group), methods.DESCRIBE_GROUP_CONFIGS, request)
     raise_if_error(response.error)
-    return response.configs
+    return response
+
+
+async def write_letters(peers: Peers, topic: TopicImage, source_partition: int, batch: RecordBatch) -> None:
+    """Store dead letters in the partition that Kafka would choose."""
+    partition = topic.partitions[source_partition % len(topic.partitions)]
+    request = PartitionBatch(
+        topic_id=topic.topic_id,
+        partition=partition.partition,
+        leader_epoch=partition.leader_epoch,
+        batch=batch,
+    )
+    raise_if_error((await peers.call(partition.leader, methods.WRITE_DEAD_LETTERS, request)).error)
 
 
 async def count_members(peers: Peers, group: str) -> int:

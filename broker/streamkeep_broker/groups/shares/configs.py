@@ -7,10 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from streamkeep_common.errors import InvalidSettingError, UnknownSettingError
+from streamkeep_common.errors import InvalidSettingError, InvalidTopicNameError, UnknownSettingError
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
 from streamkeep_common.settings.table import Setting
 from streamkeep_common.settings.types import Choice, SettingType
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
+from streamkeep_common.topics import INTERNAL_PREFIX, check_topic_name
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest
 
 OFFSET_RESET: Final = "share.auto.offset.reset"
@@ -21,6 +23,7 @@ SESSION_TIMEOUT: Final = "share.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "share.heartbeat.interval.ms"
 ISOLATION: Final = "share.isolation.level"
 
+BOOLEANS: Final = (RENEWAL, COPY_RECORD)
 BROKER_DEFAULTS: Final = {
     LOCK_DURATION: "kafka_share_record_lock_ms",
     DELIVERY_LIMIT: "kafka_share_delivery_limit",
@@ -55,10 +58,34 @@ class _OffsetReset:
         return value
 
 
+class _DeadLetterTopic:
+    description = f"nothing, or a topic name that does not begin with `{INTERNAL_PREFIX}`"
+
+    def parse(self, text: str) -> str:
+        if text.startswith(INTERNAL_PREFIX):
+            raise ValueError(f"expected {self.description}")
+        try:
+            if text:
+                check_topic_name(text)
+        except InvalidTopicNameError as error:
+            raise ValueError(error.message) from None
+        return text
+
+    def format(self, value: str) -> str:
+        return value
+
+
 _ROWS: Final[list[tuple[str, SettingType, str | None, str]]] = [
     (OFFSET_RESET, _OffsetReset(), "latest", "Where the group starts in a topic that is new to it."),
     (RENEWAL, Choice(("true", "false")), "true", "Whether consumers may renew their locks."),
     (ISOLATION, Choice(("read_committed",)), "read_committed", "Only committed records are delivered."),
+    (DEAD_LETTER_TOPIC, _DeadLetterTopic(), "", "The topic for rejected and exhausted records."),
+    (
+        COPY_RECORD,
+        Choice(("true", "false")),
+        "false",
+        "Whether a dead letter has its record's key and value.",
+    ),
     *(
         (name, BROKER_SETTINGS[ours].type, BROKER_SETTINGS[ours].default, f"Overrides the brokers' {ours}.")
         for name, ours in BROKER_DEFAULTS.items()
@@ -77,6 +104,7 @@ class ShareConfig:
     allows_renewal: bool
     session_timeout_ms: int
     heartbeat_interval_ms: int
+    has_dead_letters: bool = False
 
     @classmethod
     def of(cls, configs: Mapping[str, str], settings: BrokerSettings) -> ShareConfig:
@@ -90,6 +118,7 @@ class ShareConfig:
             allows_renewal=values[RENEWAL] == "true",
             session_timeout_ms=timeout_ms,
             heartbeat_interval_ms=min(int(values[HEARTBEAT_INTERVAL]), timeout_ms // 3),
+            has_dead_letters=bool(values[DEAD_LETTER_TOPIC]),
         )
 
 
@@ -112,7 +141,7 @@ def altered_configs(current: Mapping[str, str], request: AlterGroupConfigsReques
 def _canonical(name: str, text: str) -> str:
     if (name, text) == (ISOLATION, "read_uncommitted"):
         raise InvalidSettingError(f"{name} cannot be {text}: share groups deliver only committed records")
-    return _find(name).canonical(text.lower() if name == RENEWAL else text)
+    return _find(name).canonical(text.lower() if name in BOOLEANS else text)
 
 
 def _find(name: str) -> Setting:

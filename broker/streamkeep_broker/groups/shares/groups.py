@@ -15,7 +15,7 @@ from functools import partial
 
 from streamkeep_broker.groups.classic.requests import Identity
 from streamkeep_broker.groups.consumer_groups import ConsumerGroups
-from streamkeep_broker.groups.group import Group, Member
+from streamkeep_broker.groups.group import Group, GroupKind, Member
 from streamkeep_broker.groups.heartbeats.members import (
     JOIN_EPOCH,
     RECONCILING_INTERVAL_MS,
@@ -30,6 +30,7 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import configs_change
 from streamkeep_broker.groups.shares import calls, membership
 from streamkeep_broker.groups.shares.configs import ShareConfig, altered_configs
+from streamkeep_broker.groups.shares.letters import setters_after
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     GroupLoadingError,
@@ -42,11 +43,13 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import TopicImage
 from streamkeep_common.settings import BrokerSettings
+from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS
 from streamkeep_common.tasks import BackgroundTasks
-from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
+from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord, GroupConfigsRecord
 from streamkeep_proto.v1.groups_pb2 import (
     CLOSED_BY_PROGRAM,
     AlterGroupConfigsRequest,
+    ConfigSetter,
     JoinGroup,
     Subscription,
     TopicPartitions,
@@ -97,15 +100,30 @@ class ShareGroups:
     def config(self, name: str, settings: BrokerSettings) -> ShareConfig:
         return ShareConfig.of(self._store.groups.configs.get(name, {}), settings)
 
-    def alter_configs(self, request: AlterGroupConfigsRequest) -> None:
+    def alter_configs(self, request: AlterGroupConfigsRequest, caller: ConfigSetter) -> None:
         membership.check_level(self._topics.image)
-        current = self._store.groups.configs.get(request.group, {})
-        configs = altered_configs(current, request)
-        changes = [] if configs == current else [configs_change(request.group, configs)]
+        if not request.configs.keys().isdisjoint(DEAD_LETTER_CONFIGS):
+            membership.check_dead_letter_level(self._topics.image)
+        name, groups = request.group, self._store.groups
+        current = GroupConfigsRecord(values=groups.configs.get(name), setters=groups.setters.get(name))
+        configs = altered_configs(current.values, request)
+        setters = setters_after(request, current, configs, caller if self._topics.is_restricted else None)
+        is_same = current == GroupConfigsRecord(values=configs, setters=setters)
+        changes = [] if is_same else [configs_change(name, configs, setters)]
         if request.creates_share_group:
             changes += membership.create(self._store.existing_or_empty(request.group), self._stamp_ms())
         if not request.validate_only:
             self._store.write(changes)
+
+    async def sources(self, name: str) -> set[str]:
+        """Return the topics that the group's members subscribe to, or in which it has progress."""
+        peers, members = self._environment.peers, self._store.existing_or_empty(name).members.values()
+        topics = {topic for each in members for topic in each.about.subscription.topics}
+        if self._store.existing_or_empty(name).kind is GroupKind.SHARE:
+            for queue in await calls.list_queues(peers, name):
+                if (info := await calls.describe_queue(peers, name, queue)) is not None:
+                    topics.add(info.definition.topic)
+        return topics
 
     # --- members ---
 

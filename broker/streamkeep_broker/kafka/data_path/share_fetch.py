@@ -19,6 +19,7 @@ from streamkeep_broker.kafka.forwarding import Failure
 from streamkeep_broker.kafka.relay.arrivals import Delivery, Room
 from streamkeep_broker.kafka.relay.link import IDLE_S, RelayLink
 from streamkeep_broker.kafka.relay.merge import acquired_records, merge_batches
+from streamkeep_broker.kafka.relay.permits import CLAIM_TIMEOUT_S
 from streamkeep_broker.kafka.relay.relay import Demand
 from streamkeep_broker.kafka.relay.sessions import ShareSession
 from streamkeep_broker.kafka.wire.errors import ErrorCode
@@ -61,6 +62,8 @@ class ShareFetch:
         self._number = session.request_count
         self._conversions = conversions
         self._links: dict[bytes, RelayLink] = {}
+        self._unanswered: list[RelayLink] = []
+        """The links that were not asking for records before this request. Their queues may have some."""
         self._responses: defaultdict[bytes, dict[int, ShareFetchedPartition]] = defaultdict(dict)
         quota = broker.access.throttling.limit(FETCH_BYTES, call.info)
         self._max_bytes = max(
@@ -69,9 +72,8 @@ class ShareFetch:
         self._min_bytes = max(1, min(request.min_bytes, self._max_bytes))
         self._room = Room(min(request.max_records, MAX_RECORDS), self._max_bytes)
         self._soon_s = broker.clock.monotonic() + ROUND_TRIP_S
-        self._deadline_s = max(
-            self._soon_s, broker.clock.monotonic() + min(request.max_wait_ms / 1_000, MAX_WAIT_S)
-        )
+        self._wait_s = max(ROUND_TRIP_S, min(request.max_wait_ms / 1_000, MAX_WAIT_S))
+        self._deadline_s = broker.clock.monotonic() + self._wait_s
 
     @property
     def _is_latest(self) -> bool:
@@ -79,11 +81,19 @@ class ShareFetch:
 
     @property
     def _is_wanted(self) -> bool:
-        return self._is_latest and not self._session.is_closed and self._room.records > 0
+        session = self._session
+        return (
+            self._is_latest
+            and not (session.is_closed or session.permit.is_refused)
+            and self._room.records > 0
+        )
 
     async def ask(self) -> None:
         """Ask the queues for records. One write of a host then covers these and the acknowledgements."""
         session = self._session
+        if not session.is_closed and self._room.records > 0:
+            session.is_fetching = True
+            session.permit.fetching()
         if not session.partitions:
             # librdkafka may ask a new leader before it adds the partition, and has one fetch at a time.
             self._deadline_s = self._soon_s
@@ -112,17 +122,14 @@ class ShareFetch:
             MAX_RESPONSE_BYTES // len(self._session.partitions), MIN_TOPIC_BYTES, self._min_bytes
         )
         link.used_s = self._broker.clock.monotonic()
+        if not link.relay.is_wanting(link.used_s):
+            self._unanswered.append(link)
         link.relay.want(Demand(partitions, self._room.records, min(share_bytes, self._max_bytes)))
         link.wake()
 
     async def acquire(self) -> None:
-        await self._session.wait_until(self._has_enough, self._deadline_s)
-        # Otherwise a slow consumer would only ever get the topic whose host responds first.
-        late = [each.relay for each in self._links.values() if each.relay.was_passed_over]
-        if len(self._links) > 1:
-            await self._session.wait_until(
-                lambda: all(each.arrivals.record_count for each in late), self._soon_s
-            )
+        await self._wait_for_records()
+        may_deliver = await self._wait_for_permit()
         # ACLs may have changed during the wait.
         if not (self._is_wanted and self._call.may(READ, GROUP, self._session.key.group)):
             return
@@ -131,18 +138,55 @@ class ShareFetch:
             if isinstance(topic, Failure) or link.problem:
                 failure = topic if isinstance(topic, Failure) else unavailable(link.problem)
                 self._fail(topic_id, link.relay.demand.partitions, failure)
-        deliveries = self._lock()
+        deliveries = self._lock() if may_deliver else {}
+        self._session.has_backlog = not self._room.records
         self.finish()
         if deliveries:
             await self._convert(deliveries)
 
+    async def _wait_for_records(self) -> None:
+        session = self._session
+        await session.wait_until(lambda: self._has_enough() or session.permit.is_hurried, self._deadline_s)
+        if session.permit.is_hurried and not self._has_enough():
+            # Leaving before the hosts have answered would let another broker's backlog starve this one's.
+            probes = [(each.relay, each.relay.probe()) for each in self._unanswered if each.may_deliver]
+            for each in self._unanswered:
+                each.wake()
+            await session.wait_until(
+                lambda: self._has_enough() or all(relay.stored >= number for relay, number in probes),
+                self._deadline_s,
+            )
+        # Otherwise a slow consumer would only ever get the topic whose host responds first.
+        late = [each.relay for each in self._links.values() if each.relay.was_passed_over]
+        if len(self._links) > 1:
+            await session.wait_until(lambda: all(each.arrivals.record_count for each in late), self._soon_s)
+
+    async def _wait_for_permit(self) -> bool:
+        """Return whether there are records, and no other broker may be delivering to the consumer."""
+        permit, links = self._session.permit, self._links.values()
+        if not (self._is_wanted and any(it.may_deliver and it.relay.arrivals.record_count for it in links)):
+            return False
+        permit.claim()
+        await self._session.wait_until(
+            lambda: not (permit.is_claiming and self._is_wanted),
+            self._broker.clock.monotonic() + CLAIM_TIMEOUT_S,
+        )
+        if permit.is_claiming and self._is_wanted:
+            permit.time_out()
+        return True
+
     def finish(self) -> None:
-        """Stop asking for records, unless the consumer got none and will therefore ask again at once."""
-        until_s = self._broker.clock.monotonic() + (ROUND_TRIP_S if self._room.is_empty else 0)
-        for link in self._links.values() if self._is_latest else ():
-            link.relay.want_until(until_s)
+        """Stop asking for records, unless the consumer got none and will therefore ask again."""
+        session, links, self._links = self._session, self._links, {}
+        if not (self._is_latest and session.is_fetching):
+            return
+        others = len(self._broker.image().brokers) - 1 if session.permit.is_watching else 0
+        session.is_fetching, session.rotation_s = False, min(others * self._wait_s, MAX_WAIT_S)
+        linger_s = ROUND_TRIP_S + session.rotation_s if self._room.is_empty else 0
+        for link in links.values():
+            link.relay.want_until(self._broker.clock.monotonic() + linger_s)
             link.wake()
-        self._links = {}
+        session.report_state()
 
     def responses(self, acknowledged: Outcomes) -> list[ShareFetchedTopic]:
         for topic_id, outcomes in acknowledged.items():
@@ -178,7 +222,6 @@ class ShareFetch:
                 links[topic_id] = links.pop(topic_id)
                 for each in acquired:
                     deliveries[topic_id, each.partition].append(each)
-        self._session.has_backlog = not self._room.records
         return deliveries
 
     async def _convert(self, deliveries: dict[tuple[bytes, int], list[Delivery]]) -> None:

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.groups.shares import calls
-from streamkeep_broker.groups.shares.configs import BROKER_DEFAULTS, GROUP_CONFIGS, RENEWAL, default_configs
+from streamkeep_broker.groups.shares.configs import BOOLEANS, BROKER_DEFAULTS, GROUP_CONFIGS, default_configs
 from streamkeep_broker.groups.shares.membership import check_level
 from streamkeep_broker.kafka.broker_configs import Configs
 from streamkeep_broker.kafka.call import Call
@@ -37,7 +37,7 @@ from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest
 T = TypeVar("T")
 
 _RETRIES: Final = RetryPolicy(max_wait_ms=200, budget_ms=DEFAULT_TIMEOUT_MS)
-_TYPES: Final = {RENEWAL: ConfigType.BOOLEAN, **dict.fromkeys(BROKER_DEFAULTS, ConfigType.INT)}
+_TYPES: Final = dict.fromkeys(BOOLEANS, ConfigType.BOOLEAN) | dict.fromkeys(BROKER_DEFAULTS, ConfigType.INT)
 
 
 class GroupConfigs:

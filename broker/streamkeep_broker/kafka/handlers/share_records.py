@@ -76,9 +76,9 @@ class ShareRecordHandlers(Handlers):
         except ShareError as error:
             return ShareAcknowledgeResponse(error_code=error.code, error_message=error.message)
         # A consumer that has finished a full response is about to fetch. Asking now saves the host a write.
-        if session.has_backlog and not any(each.relay.locks.record_count for each in session.links.values()):
-            for link in session.links.values():
-                link.relay.want_until(self.broker.clock.monotonic() + ROUND_TRIP_S)
+        if (session.has_backlog or session.permit.is_watching) and not session.has_locks:
+            session.want_until(self.broker.clock.monotonic() + max(ROUND_TRIP_S, session.rotation_s))
+        session.report_state()
         responses = []
         for topic_id, outcomes in (await self._confirm(session, acknowledge)).items():
             partitions = [

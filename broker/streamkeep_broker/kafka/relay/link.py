@@ -25,7 +25,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import TopicImage
 from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.seams.network import ClientStream, RpcError
-from streamkeep_common.share_groups import share_queue_definition, share_queue_name
+from streamkeep_common.share_groups import describe_offsets, share_queue_definition, share_queue_name
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.groups_pb2 import CLOSED_BY_PROGRAM, JoinGroup, MemberRequest, MemberResponse
 from streamkeep_proto.v1.queues_pb2 import JoinQueue
@@ -150,16 +150,13 @@ class RelayLink:
         definition = self._join.queue.definition
         for notice, ranges in self.relay.notices.items():
             for partition, found in groupby(sorted(ranges), key=lambda each: each[0]):
-                offsets = ",".join(
-                    f"{start}-{end - 1}" if end - start > 1 else str(start) for _, start, end in found
-                )
                 _logger.warning(
                     "share group %s %s: %s-%d offsets %s (client %r)",
                     definition.share_group,
                     notice.value,
                     definition.topic,
                     partition,
-                    offsets,
+                    describe_offsets(each[1:] for each in found),
                     self._join.client_id,
                 )
         self.relay.notices.clear()

@@ -31,6 +31,7 @@ class Notice(Enum):
     REJECTED = "dropped records that were rejected"
     EXHAUSTED = "dropped records that reached the delivery limit"
     EXPIRED = "took back records whose locks expired"
+    ABANDONED = "took back records whose consumer closed its session or its connection"
 
 
 class Demand(NamedTuple):
@@ -79,6 +80,14 @@ class Relay:
     def want_until(self, time_s: float) -> None:
         self._wants_until_s = time_s
 
+    def is_wanting(self, now_s: float) -> bool:
+        return now_s < self._wants_until_s and bool(self.demand.partitions)
+
+    def probe(self) -> int:
+        """Return a value that `stored` reaches only once the host has answered the current demand."""
+        self._outcomes.setdefault("released", [])
+        return self.decided
+
     def acquire(self, room: Room, now_s: float) -> list[Delivery]:
         """Lock the records that have arrived and fit into a response, and return them."""
         self.was_passed_over = False
@@ -116,8 +125,9 @@ class Relay:
     def close(self, *, fails_locked: bool) -> None:
         """Prepare to leave the queue. Unless it `fails_locked`, the host counts those records as lost."""
         self.want(Demand())
-        if fails_locked:
-            self._fail(self.locks.remove_if(lambda _: True))
+        if fails_locked and (locks := self.locks.remove_if(lambda _: True)):
+            self.notices[Notice.ABANDONED] += [each[:3] for each in locks]
+            self._fail(locks)
 
     def _fail(self, locks: Iterable[Lock]) -> None:
         for each in locks:
@@ -127,8 +137,11 @@ class Relay:
                 self._outcomes["retried"].append(each[:3])
 
     def _drop(self, ranges: list[OffsetRange], notice: Notice) -> None:
-        self._outcomes["discarded"] += ranges
-        self.notices[notice] += ranges
+        if self.config.has_dead_letters:
+            self._outcomes["rejected" if notice is Notice.REJECTED else "exhausted"] += ranges
+        else:
+            self._outcomes["discarded"] += ranges
+            self.notices[notice] += ranges
 
     def _release(self, is_chosen: Callable[[Arrival], bool]) -> None:
         if ranges := self.arrivals.remove_if(is_chosen):

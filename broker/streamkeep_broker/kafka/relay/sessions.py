@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -17,6 +18,7 @@ from streamkeep_broker.groups.shares.configs import ShareConfig
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.relay.acknowledgements import ShareError
 from streamkeep_broker.kafka.relay.link import RETRY_S, RelayLink
+from streamkeep_broker.kafka.relay.permits import ArbiterLinks, Permit
 from streamkeep_broker.kafka.relay.relay import Demand, Relay
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.share_records import (
@@ -25,6 +27,7 @@ from streamkeep_broker.kafka.wire.share_records import (
     OPENING_EPOCH,
     ShareFetchRequest,
 )
+from streamkeep_broker.services.share_arbiter import CONSUMER_BYTES
 from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import TopicImage
 from streamkeep_common.platforms import open_file_limit
@@ -48,6 +51,10 @@ class SessionKey(NamedTuple):
     group: str
     member_id: str
 
+    @property
+    def digest(self) -> bytes:
+        return sha256(repr(tuple(self)).encode()).digest()[:CONSUMER_BYTES]
+
 
 class ShareSession:
     """One consumer's session on this broker. It ends with the connection that opened it last."""
@@ -64,16 +71,50 @@ class ShareSession:
         self.config_problem = ""
         self.has_backlog = False
         """Whether the last response was full."""
-        self.is_closed = False
+        self.is_fetching = self.is_closed = False
+        self.rotation_s = 0.0
+        """How long the consumer may wait at other brokers before it asks here again."""
+        self.permit = Permit(sessions.arbiters, key.group, key.digest, self._obey)
         self.warn = partial(sessions.warn, key.group)
         self._sessions = sessions
         self._broker = broker
         self._changed = asyncio.Event()
         self._config_due_s = -float("inf")
 
+    @property
+    def has_locks(self) -> bool:
+        return any(each.relay.locks.record_count for each in self.links.values())
+
     def notify(self) -> None:
         self._changed.set()
         self._changed.clear()
+
+    def want_until(self, time_s: float) -> None:
+        for link in self.links.values():
+            link.relay.want_until(time_s)
+            link.wake()
+
+    def report_state(self) -> None:
+        """Between fetches, tell the arbiter if the consumer has finished its records, and if others wait."""
+        if self.is_fetching or self.has_locks:
+            return
+        self.permit.settle()
+        if self.permit.is_watching and any(each.relay.arrivals.record_count for each in self.links.values()):
+            self.permit.offer()
+            for link in self.links.values():  # They go back unless the consumer comes for them.
+                link.relay.want_until(self._broker.clock.monotonic())
+
+    def _obey(self) -> None:
+        if self.permit.is_refused:
+            for link in self.links.values():
+                link.relay.want(Demand())
+                link.wake()
+        self.notify()
+
+    def _link_changed(self) -> None:
+        self.report_state()
+        self._refresh_config()  # A lock may end long after the request that took it.
+        self.notify()
 
     async def wait_until(self, holds: Callable[[], object], deadline_s: float) -> None:
         """Wait until a condition on the session or its links holds, or the monotonic deadline has passed."""
@@ -124,7 +165,7 @@ class ShareSession:
                 topic=topic,
                 client_id=call.info.client_id,
                 budget=call.connection.shared_fetch_budget,
-                on_change=self.notify,
+                on_change=self._link_changed,
             )
             self._sessions.start(link, partial(self._link_ended, topic.topic_id, link))
             self.links[topic.topic_id] = link
@@ -140,12 +181,13 @@ class ShareSession:
     def begin_request(self) -> None:
         """End the wait of any earlier request, and start to read the group's configs if that is due."""
         self.request_count += 1
-        now_s = self._broker.clock.monotonic()
-        for link in self.links.values():
-            link.relay.want_until(now_s)
-            link.wake()
+        self.is_fetching = False
+        self.want_until(self._broker.clock.monotonic())
         self.notify()
-        if now_s >= self._config_due_s:
+        self._refresh_config()
+
+    def _refresh_config(self) -> None:
+        if not self.is_closed and self._broker.clock.monotonic() >= self._config_due_s:
             self._config_due_s, self.config_problem = float("inf"), ""
             self._sessions.tasks.spawn(self._read_config)
 
@@ -168,6 +210,7 @@ class ShareSessions:
 
     def __init__(self, broker: BrokerServices) -> None:
         self.tasks = BackgroundTasks("a share session", broker.on_failure)
+        self.arbiters = ArbiterLinks(broker, self.tasks)
         self._broker = broker
         self._sessions: dict[SessionKey, ShareSession] = {}
         self._owners: dict[ShareSession, _Owner] = {}
@@ -212,6 +255,7 @@ class ShareSessions:
             del self._sessions[session.key], self._owners[session]
             for link in session.links.values():
                 link.close(fails_locked=fails_locked)
+            session.permit.close()
             session.notify()
 
     def warn(self, group: str, problem: str) -> None:
@@ -251,3 +295,7 @@ class _Owner:
     """The session that a connection opened last."""
 
     session: ShareSession | None = None
+
+    @property
+    def has_locks(self) -> bool:
+        return self.session is not None and self.session.has_locks

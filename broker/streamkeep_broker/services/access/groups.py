@@ -9,12 +9,14 @@ from typing import Any
 
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.shares.configs import altered_configs
+from streamkeep_broker.groups.shares.letters import Destination, is_vouched_for
 from streamkeep_broker.services.access.commits import drop_unreadable
 from streamkeep_broker.services.access.members import Members
-from streamkeep_broker.services.access.shares import check_group, hosted_group, require_access
+from streamkeep_broker.services.access.shares import check_group, check_setter, hosted_group, require_access
 from streamkeep_common import methods
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import (
+    BROKERS_ONLY,
     Guard,
     Proceed,
     Rule,
@@ -38,6 +40,7 @@ from streamkeep_common.authorization.terms import (
 from streamkeep_common.errors import GroupLoadingError, StreamkeepError, to_proto
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams import UnaryMethod
+from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS
 from streamkeep_proto.v1.groups_pb2 import (
     AlterGroupConfigsRequest,
     AlterGroupConfigsResponse,
@@ -70,6 +73,8 @@ def group_rules(members: Members, host: GroupHost) -> Rules:
         ),
         methods.DESCRIBE_GROUP_CONFIGS: Rule(whole_call(_check_describe_configs), between_servers=True),
         methods.ALTER_GROUP_CONFIGS: Rule(partial(_alter_configs, host), audited=True),
+        methods.ARBITRATE: BROKERS_ONLY,
+        methods.WRITE_DEAD_LETTERS: BROKERS_ONLY,
     }
 
 
@@ -200,16 +205,20 @@ async def _alter_configs(
     host: GroupHost, caller: Caller, request: AlterGroupConfigsRequest, proceed: Proceed
 ) -> Any:
     """Require `alter-configs` to change configs, and a consumer's right to create a share group."""
-    name, changes_configs = request.group, True
-    if request.creates_share_group:
-        require(caller.check(READ, GROUP, name))
-        try:
-            current = host.find(name).store.groups.configs.get(name, {})
-            changes_configs = altered_configs(current, request) != current
-        except StreamkeepError as error:
-            return AlterGroupConfigsResponse(error=to_proto(error))
-    if changes_configs:
+    name = request.group
+    require(caller.check(READ if request.creates_share_group else ALTER_CONFIGS, GROUP, name))
+    try:
+        shard = host.find(name)
+        may_copy = not request.configs.keys().isdisjoint(DEAD_LETTER_CONFIGS)
+        sources = await shard.shares.sources(name) if may_copy else ()
+        current = shard.store.groups.configs.get(name, {})
+        configs = altered_configs(current, request)
+    except StreamkeepError as error:
+        return AlterGroupConfigsResponse(error=to_proto(error))
+    if request.creates_share_group and configs != current:
         require(caller.check(ALTER_CONFIGS, GROUP, name))
+    if is_vouched_for(request, Destination.of(current), destination := Destination.of(configs)):
+        require(check_setter(caller, destination, sources))
     return await proceed(request)
 
 

@@ -5,11 +5,14 @@ Brokers may use share groups and their queues without any ACL, because they chec
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from streamkeep_broker.groups.group import Group, GroupKind
 from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.groups.shares.letters import Destination
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import require
-from streamkeep_common.authorization.terms import GROUP
+from streamkeep_common.authorization.terms import GROUP, READ, TOPIC, WRITE
 from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError, UnknownGroupError, to_proto
 from streamkeep_common.share_groups import possible_owners
 from streamkeep_proto.v1.errors_pb2 import Error
@@ -42,6 +45,18 @@ def check_group(host: GroupHost, operation: str, caller: Caller, name: str) -> R
     if caller.info.is_broker and (group.share_group or group.kind is GroupKind.SHARE):
         return None
     return caller.check(operation, GROUP, group.share_group or name)
+
+
+def check_setter(caller: Caller, destination: Destination, sources: Iterable[str]) -> Refusal:
+    """Authorize setting a group's dead-letter configs. Brokers check these rights again at each write."""
+    if refusal := caller.check(WRITE, TOPIC, destination.topic):
+        return refusal
+    for topic in sorted(sources) if destination.copies else ():
+        if (refusal := caller.check(READ, TOPIC, topic)) and not caller.sees_topic(topic):
+            return AuthorizationFailedError(f"{caller.principal} has no read access to a topic of the group")
+        if refusal:
+            return refusal
+    return None
 
 
 def require_access(refusal: Refusal) -> Error | None:

@@ -65,7 +65,7 @@ def differences(state: LinkState, facts: Facts) -> list[Finding]:
     followed = group_offsets_in(*(each.point for each in state.points.values()))
     return [
         *(each for plan in facts.plans.values() for each in _of_settings(plan)),
-        *companions.missing_companions(facts.selection, facts.latest.groups),
+        *companions.missing_companions(facts.selection, facts.latest.groups, facts.latest.configs),
         *_of_logs(facts),
         *_of_old_sources(facts),
         *of_groups(facts.due, facts.latest, facts.groups, followed),

@@ -13,7 +13,8 @@ from streamkeep._cluster.client import Client
 from streamkeep.admin.share_groups import alter_configs, describe_configs
 from streamkeep.mirror.catalog import admin_of
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnsupportedFeatureError
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS, DEAD_LETTER_TOPIC
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest, GroupInfo
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
@@ -59,6 +60,8 @@ class ShareGroupCopier:
             return CopiedShareGroups(dict.fromkeys(sorted(moving), _unsupported(level)), is_supported=False)
         for name, found in (await admin.describe_groups(sorted(requests))).items():
             requests[name].validate_only = validate_only
+            if level < SHARE_DELIVERY_FEATURE_LEVEL and _omit_dead_letters(requests[name]):
+                result.failed[name] = _without_dead_letters(level)
             try:
                 if await self._keeps_or_sets(requests[name], found):
                     result.kept.append(name)
@@ -83,6 +86,7 @@ class ShareGroupCopier:
             current = await describe_configs(self._client, name, timeout_s=self._timeout_s)
             if keeps := bool(current) and current != dict(request.configs):
                 request.ClearField("configs")
+                request.ClearField("setters")
                 request.replaces = False
         await alter_configs(self._client, request, timeout_s=self._timeout_s)
         self._sent[name] = request
@@ -96,9 +100,28 @@ def _requests(points: Iterable[RestorePoint], moving: Set[str]) -> dict[str, Alt
         for each in point.configs:
             if (is_moving := each.group in moving) or each.values:
                 requests[each.group] = AlterGroupConfigsRequest(
-                    group=each.group, configs=each.values, replaces=True, creates_share_group=is_moving
+                    group=each.group,
+                    configs=each.values,
+                    setters=each.setters,
+                    replaces=True,
+                    creates_share_group=is_moving,
                 )
     return requests
+
+
+def _omit_dead_letters(request: AlterGroupConfigsRequest) -> bool:
+    """Remove the dead-letter configs, and return whether they named a topic."""
+    had_topic = bool(request.configs.get(DEAD_LETTER_TOPIC))
+    for name in DEAD_LETTER_CONFIGS:
+        request.configs.pop(name, None)
+    return had_topic
+
+
+def _without_dead_letters(level: int) -> UnsupportedFeatureError:
+    return UnsupportedFeatureError(
+        f"a share group's dead letters need feature level {SHARE_DELIVERY_FEATURE_LEVEL}, but the "
+        f"destination is at {level}; upgrade it, because the group drops rejected records there"
+    )
 
 
 def _unsupported(level: int) -> UnsupportedFeatureError:

@@ -155,7 +155,7 @@ async def _divided(
     mirrors = {name for name, each in of_link.items() if each.mirror.state in MIRROR_STATES}
     staying, groups = mirrors - moving - {SCHEMAS_TOPIC}, {each.group for each in point.groups}
     selection = await Selections(destination).read(moving, staying, groups)
-    return companions.missing_companions(selection, point.groups)
+    return companions.missing_companions(selection, point.groups, point.configs)
 
 
 async def _diverged(destination: Client, topics: Collection[str], state: LinkState) -> list[Finding]:
