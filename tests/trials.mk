@@ -153,8 +153,9 @@ registry-differential: setup ## The schema registry beside Apicurio, schema impo
 kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers through kills, and zombies (ROUNDS)
 	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)
 
-share-groups: setup ## Java and librdkafka share consumers while they, leaders and hosts are killed (RECORDS, ROUNDS, SEED)
-	$(BIN)/python -m tests.ecosystem.share_groups --records $(or $(RECORDS),500000) --rounds $(or $(ROUNDS),3) --seed $(or $(SEED),1)
+share-groups: setup ## Java and librdkafka share consumers beside Kafka, and through kills (ONLY, PEERS=none, RECORDS, ROUNDS, SEED)
+	$(BIN)/python -m tests.ecosystem.share_groups --records $(or $(RECORDS),500000) --rounds $(or $(ROUNDS),3) --seed $(or $(SEED),1) \
+		--only "$(ONLY)" --peers $(or $(PEERS),kafka)
 
 kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
 	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),60000)

@@ -41,7 +41,7 @@ bench-tier: setup ## Tiered storage on MinIO: reading, producing, a replaced bro
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
 
-bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba (JOBS, ROUNDS, PEERS=release or none)
+bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-share-groups: setup ## Java's and librdkafka's share consumers, beside Kafka; needs java and mvn (RECORDS, ROUNDS, PEERS=none)

@@ -71,13 +71,14 @@ DOCUMENTED = {
     "share_configs: share.isolation.level=read_uncommitted": ["INVALID_CONFIG"],
     "share_configs: share.partition.max.record.locks=200": ["INVALID_CONFIG"],
     "share_start: between the assignment and the first fetch": [([], [(2, 3, 1)])],
-    "share_start: added partition": [([], [(0, 2, 1)])],
     "share_isolation: aborted and committed": [[(2, 2, 1)]],
     "share_window: last offset behind a held record": [2_999],
     "share_window: a batch above MaxRecords": [[(0, 2, 1)]],
     "share_acknowledgements: beyond the end": [["INVALID_RECORD_STATE"]],
     "share_acknowledgements: a record as a gap": [[], ([], [(7, 7, 2)])],
     "share_limit: records delivered together": [[100, 100, 100, 100, 1]],
+    "share_configs: errors.deadletterqueue.topic.name=dlq.a b": ["INVALID_CONFIG"],
+    **{f"share_dead_letters: lag without {it}": [[1]] for it in ("dlq.closed", "unprefixed", "dlq.missing")},
 }
 """What Streamkeep answers where it deliberately differs."""
 

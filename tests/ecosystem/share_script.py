@@ -17,9 +17,12 @@ from tests.ecosystem.share_groups.wire import (
     Group,
 )
 from tests.ecosystem.transaction_script import API_VERSIONS, Producer
+from tests.ecosystem.wire_client import records_of
 
 SESSION, INTERVAL = "share.session.timeout.ms", "share.heartbeat.interval.ms"
 ISOLATION, WINDOW = "share.isolation.level", "share.partition.max.record.locks"
+LETTERS, COPIES = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
+OPT_IN = "errors.deadletterqueue.group.enable"
 HOUR_MS = 3_600_000
 
 CONFIG_VALUES = {
@@ -38,6 +41,8 @@ CONFIG_VALUES = {
     INTERVAL: (0, 15_000, 60_000),
     ISOLATION: ("read_committed", "read_uncommitted"),
     WINDOW: (200,),
+    LETTERS: ("dlq.a", "unprefixed", "__internal", "dlq.a b", ""),
+    COPIES: ("true", "maybe"),
     "share.unknown": (1,),
 }
 
@@ -49,7 +54,7 @@ def share_defaults(client):
         [it.max_version_level for it in versions.finalized_features if it.name == "share.version"],
     )
     with Group(client, "share-defaults", configs={START: None}) as group:
-        for key in (START, LOCK, LIMIT, RENEWAL, SESSION, INTERVAL, ISOLATION):
+        for key in (START, LOCK, LIMIT, RENEWAL, SESSION, INTERVAL, ISOLATION, LETTERS, COPIES):
             yield key, group.config(key)
         member = group.member()
         yield "heartbeat interval", member.heartbeat().heartbeat_interval
@@ -187,6 +192,34 @@ def share_limit(client):
         yield "dropped", group.lag()
 
 
+def share_dead_letters(client):
+    for copies in ("false", "true"):
+        topic = f"dlq.copies-{copies}"
+        yield f"opt-in, copies={copies}", client.create(topic, 2, configs=[(OPT_IN, "true")])
+        with Group(client, f"share-letters-{copies}", 0, {LIMIT: 2, LETTERS: topic, COPIES: copies}) as group:
+            group.produce(3, headers=[("own", b"header")])
+            member = group.member()
+            yield (
+                f"rejected, copies={copies}",
+                member.take(),
+                member.acknowledge((0, 2, ACCEPT, REJECT, RELEASE)),
+            )
+            yield f"exhausted, copies={copies}", member.take(), member.acknowledge((2, 2, RELEASE))
+            found = eventually(
+                lambda at=topic: records_of(client.fetch(at, 0).records), lambda it: len(it) > 1
+            )
+            yield f"letters, copies={copies}", sorted((it.headers, it.key, it.value) for it in found)
+            yield f"finished, copies={copies}", eventually(group.lag, lambda lag: lag == [0])
+    client.create("dlq.closed")
+    client.create("unprefixed", configs=[(OPT_IN, "true")])
+    for topic in ("dlq.closed", "unprefixed", "dlq.missing"):
+        with Group(client, f"share-{topic}", 1, {LETTERS: topic}) as group:
+            member = group.member()
+            yield f"rejected for {topic}", member.take(), member.acknowledge((0, 0, REJECT))
+            yield f"nothing in {topic}", member.fetched(max_wait=2_000), client.fetched(topic, 0)[:2]
+            yield f"lag without {topic}", group.lag()
+
+
 def share_sessions(client):
     with Group(client, "share-sessions") as group:
         member = group.member()
@@ -261,4 +294,5 @@ def share_offsets(client):
 SCENARIOS = (
     *(share_defaults, share_configs, share_start, share_isolation, share_window, share_deliveries),
     *(share_locks, share_acknowledgements, share_limit, share_sessions, share_members, share_offsets),
+    share_dead_letters,
 )

@@ -1,6 +1,6 @@
 """Three-node clusters of NATS JetStream and RabbitMQ on loopback, their Python clients, and Celery.
 
-RabbitMQ comes from conda-forge, NATS from the PATH or Debian, and the clients from PyPI, all into .bench/.
+RabbitMQ comes from conda-forge, NATS from its Go module, and the clients from PyPI, all into .bench/.
 """
 
 import asyncio
@@ -17,7 +17,8 @@ from tests.support.source import ROOT
 
 PREFIX = ROOT / ".bench" / "queues"
 CLIENTS = ROOT / ".bench" / "queue-clients"
-NATS = ROOT / ".bench" / "nats"
+NATS_VERSION = "2.15.4"
+NATS = ROOT / ".bench" / f"nats-{NATS_VERSION}" / "nats-server"
 CELERY_APP = "tests.bench.peers.celery_app"
 NODES = 3
 START_TIMEOUT_S = 600
@@ -30,20 +31,15 @@ def install():
             raise SystemExit("micromamba is needed to install RabbitMQ; PEERS=none runs without the peers")
         create = ["micromamba", "create", "-qy", "-p", PREFIX, "--override-channels", "-c", "conda-forge"]
         subprocess.run([*create, "rabbitmq-server"], check=True)
-    if _nats_server() is None:
-        if not shutil.which("apt-get"):
-            raise SystemExit("put nats-server on the PATH; PEERS=none runs without the peers")
-        NATS.mkdir(parents=True, exist_ok=True)
-        subprocess.run(["apt-get", "download", "nats-server"], cwd=NATS, check=True)
-        subprocess.run(["dpkg", "-x", max(NATS.glob("*.deb")), NATS], check=True)
+    if not NATS.exists():
+        if not shutil.which("go"):
+            raise SystemExit("Go is needed to build NATS; PEERS=none runs without the peers")
+        module = f"github.com/nats-io/nats-server/v2@v{NATS_VERSION}"
+        subprocess.run(["go", "install", module], env=os.environ | {"GOBIN": str(NATS.parent)}, check=True)
     if not (CLIENTS / "celery").exists():
         pip = [sys.executable, "-m", "uv", "pip", "install", "-q", "--no-cache", "--python", sys.executable]
         subprocess.run([*pip, "--target", CLIENTS, "nats-py", "aio-pika", "celery"], check=True)
     sys.path.append(str(CLIENTS))
-
-
-def _nats_server():
-    return shutil.which("nats-server", path=f"{os.environ['PATH']}:{NATS}/usr/sbin:{NATS}/usr/bin")
 
 
 @contextmanager
@@ -68,7 +64,7 @@ def nats_cluster(folder):
     with ExitStack() as stack:
         for number, (port, route_port) in enumerate(zip(ports, route_ports, strict=True)):
             command = [
-                _nats_server(),
+                NATS,
                 "-js",
                 "-sd",
                 folder / f"nats-{number}",

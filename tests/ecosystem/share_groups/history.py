@@ -70,6 +70,20 @@ def logged_drops(log):
     }
 
 
+def lettered_drops(letters):
+    """Return the reason for each place that has a dead letter, and the record's number in its copy."""
+    reasons = {
+        b"Offset rejected by client.": REJECTED,
+        b"Offset delivery count exceeded the threshold.": EXHAUSTED,
+    }
+    drops, numbers = {}, {}
+    for letter in letters:
+        found = {name.removeprefix("__dlq.errors."): value for name, value in letter.headers}
+        place = found["topic"].decode(), int(found["partition"]), int(found["offset"])
+        drops[place], numbers[place] = reasons[found["message"]], int(letter.value.split()[0])
+    return drops, numbers
+
+
 def fate(number, deliveries, drop):
     """Say what became of a finished record, given the logged reason for any drop. Raises AssertionError."""
     story = f"record {number} (logged drop: {drop}, {deliveries})"
@@ -87,4 +101,4 @@ def fate(number, deliveries, drop):
         return "accepted" if last.is_confirmed else "accepted, but a kill lost the confirmation"
     assert drop, f"{story} was dropped without a report"
     assert drop == EXHAUSTED or last.outcome == "reject", f"{story} was never rejected"
-    return f"{drop} and are logged"
+    return f"{drop} and are reported"

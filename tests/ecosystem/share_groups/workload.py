@@ -10,15 +10,16 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from streamkeep import blocking
-from streamkeep_common.share_groups import share_queue_name
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC, share_queue_name
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
-from tests.ecosystem.share_groups.history import History, fate, logged_drops
+from tests.ecosystem.share_groups.history import History, fate, lettered_drops, logged_drops
 from tests.support.kafka.group_configs import FROM_THE_BEGINNING, configure_group
 from tests.support.kafka.java import KAFKA
 from tests.support.waiting import DEADLINE_S
 
 GROUP, TOPICS, PARTITIONS = "workers", ("from-librdkafka", "from-the-sdk"), 3
 QUEUES = [share_queue_name(GROUP, topic) for topic in TOPICS]
+LETTERS = "dlq.workers"
 LIBRARIES = ("Java", "librdkafka")
 WORKERS_PER_LIBRARY = 2
 HERE = Path(__file__).parent
@@ -31,7 +32,8 @@ def value_of(number):
 
 
 class Workload:
-    def __init__(self, trial, rng):
+    def __init__(self, trial, rng, *, has_letters):
+        self._has_letters = has_letters
         self._trial, self._cluster, self._rng = trial, trial.cluster, rng
         self._wait_until = partial(trial.wait_until, every_s=0.05, within_s=DEADLINE_S)
         self._admin = trial.cleanup.enter_context(blocking.Admin(self._cluster.bootstrap))
@@ -43,7 +45,9 @@ class Workload:
         self._produced = 0
         for topic in TOPICS:
             self._cluster.create_topic(topic, partitions=PARTITIONS, replication_factor=3)
-        configure_group(AdminClient(self._settings), GROUP, FROM_THE_BEGINNING)
+        self._admin.create_topic(LETTERS, partitions=PARTITIONS, settings={"share_dead_letters": "on"})
+        letters = {DEAD_LETTER_TOPIC: LETTERS, COPY_RECORD: "true"} if has_letters else {}
+        configure_group(AdminClient(self._settings), GROUP, FROM_THE_BEGINNING | letters)
         self._workers = {each: [self._start(each) for _ in range(WORKERS_PER_LIBRARY)] for each in LIBRARIES}
 
     # --- faults, which return what they did ---
@@ -112,9 +116,24 @@ class Workload:
         queues = map(self._admin.describe_queue, QUEUES)
         return not any(each.is_incomplete or each.backlog or each.leased or each.waiting for each in queues)
 
+    def _read_letters(self):
+        places = [(LETTERS, each) for each in range(PARTITIONS)]
+        ends = self._admin.list_offsets(dict.fromkeys(places, "latest")).values_or_raise()
+        with blocking.Consumer(self._cluster.bootstrap) as reader:
+            reader.assign(places)
+            letters = list(reader.records(until={each: ends[each].offset for each in places}))
+        drops, numbers = lettered_drops(letters)
+        for (topic, partition, offset), number in numbers.items():
+            assert self._numbers[topic, partition][offset] == number, f"the letter of {number} is misplaced"
+        print(f"{len(drops):,} records have {len(letters):,} dead letters")
+        return drops
+
     def _judge(self):
         history, queues = self._history, list(map(self._admin.describe_queue, QUEUES))
         drops = logged_drops("".join(each.read_text() for each in self._trial.server_logs))
+        if self._has_letters:
+            assert not drops, f"{len(drops)} records were dropped without a dead letter"
+            drops = self._read_letters()
         assert history.read() == self._produced, "records were delivered that nobody produced"
         fates = Counter(
             fate(number, history.deliveries[*partition, offset], drops.get((*partition, offset)))
@@ -122,7 +141,10 @@ class Workload:
             for offset, number in enumerate(numbers)
         )
         accepted = sum(count for name, count in fates.items() if name.startswith("accepted"))
-        counted = sum(each.acknowledged for each in queues), sum(each.discarded for each in queues)
+        counted = (
+            sum(each.acknowledged for each in queues),
+            sum(each.discarded + each.dead_lettered for each in queues),
+        )
         assert counted == (accepted, self._produced - accepted), f"the queues count {counted} for {fates}"
         for library in LIBRARIES:
             share = sum(count for name, count in history.confirmed.items() if name.startswith(library))

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-VERSION = "4.3.1"
+VERSION = "4.4.0"
 JARS = Path(__file__).parents[3] / ".jars"
 
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-UsePerfData", "-Xmx512m")
