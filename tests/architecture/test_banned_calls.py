@@ -51,6 +51,7 @@ EDGES = (
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/serializers/registry/",
     "client/streamkeep/tables/sending.py",
+    "client/streamkeep_django/",
     "services/streamkeep_services/web/serving.py",
     "common/streamkeep_common/client_log.py",
     "common/streamkeep_common/platforms.py",
