@@ -84,7 +84,6 @@ class _ArbiterStream:
             self.wake()
 
     async def _write(self) -> None:
-        await self._sender.send(SessionOrders())  # The stream is accepted.
         while self._is_reading and self._service.closing is None:
             self._due_s = self._arbiter.tick(now_s := self._now_s())
             if self._orders.orders:

@@ -62,6 +62,7 @@ def _special_fields(topic, topic_id):
                 "subscription": {"topics": [topic]},
             }
         },
+        "Arbitrate": {"consumers": [bytes(16)], "events": ["SESSION_CLAIMING"]},
         "AlterQueue": {"queue": GROUP},
         "DescribeQueue": {"queue": GROUP},
         "DescribeGroupConfigs": {"group": GROUP},
