@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 _ADDRESS: dict[str, Any] = {"metavar": "HOST:PORT", "show_default": True}
 
 
-def _number(flag: str, lowest: int, default: int, text: str) -> Callable[[F], F]:
+def _number(flag: str, lowest: int, default: int, text: str, highest: int | None = None) -> Callable[[F], F]:
     return click.option(
-        flag, type=click.IntRange(lowest), metavar="N", default=default, show_default=True, help=text
+        flag, type=click.IntRange(lowest, highest), metavar="N", default=default, show_default=True, help=text
     )
 
 
@@ -50,6 +50,13 @@ def _number(flag: str, lowest: int, default: int, text: str) -> Callable[[F], F]
 @_number("--max-streams", 1, 1_000, "The most open streams and requests for pages.")
 @_number("--max-callers", 1, 500, "The most passwords and tokens in use at once.")
 @_number("--stop-timeout-ms", 0, 25_000, "How long a stop waits for publishes and acknowledgements.")
+@_number(
+    "--ping-timeout-ms",
+    1_000,
+    60_000,
+    "Disconnect a client that answers no pings for this long, as when its process blocks.",
+    highest=86_400_000,
+)
 @cluster_options
 @pass_invocation
 def gateway(invocation: Invocation, /, **flags: Any) -> None:

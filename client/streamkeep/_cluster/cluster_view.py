@@ -87,6 +87,13 @@ class ClusterView:
         topic = self.topics.get(topic_partition.topic)
         return topic is not None and 0 <= topic_partition.partition < len(topic.partitions)
 
+    def leaders(self, name: str) -> tuple[bytes, list[tuple[str, int]]] | None:
+        """Return a topic's id, and the address and epoch of each leader, or None if any is unknown."""
+        topic = self.topics.get(name)
+        if topic is None or any(each.address == NO_ADDRESS for each in topic.partitions):
+            return None
+        return topic.topic_id, [(each.address, each.leader_epoch) for each in topic.partitions]
+
     def apply(self, response: GetMetadataResponse) -> list[str]:
         """Merge a response into the view. Returns the names of the topics that it reports as missing."""
         self.stale, addresses = response.stale, self.addresses

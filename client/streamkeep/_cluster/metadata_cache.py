@@ -86,6 +86,7 @@ class MetadataCache:
         self._wanted: dict[str, None] | None = {}
         """The topics that the next refresh asks for, or None for all of `_names`."""
         self._listeners: dict[Callable[[], None], bool] = {}
+        self._change_listeners: dict[Callable[[], None], None] = {}
         self._pace = Backoff(_PACE, rng)
         self._patient_pace = Backoff(_PATIENT_PACE, rng)
         self._trouble_since_s = float("-inf")
@@ -107,8 +108,16 @@ class MetadataCache:
         """
         self._listeners[listener] = new_topics
 
-    def unwatch(self, listener: Callable[[], None]) -> None:
+    def skip_repetitions(self, listener: Callable[[], None]) -> None:
+        """Stop calling a listener for responses that change no cached leader, unless a partition has none.
+
+        A client with thousands of listeners would otherwise pay for each of them at every refresh.
+        """
         del self._listeners[listener]
+        self._change_listeners[listener] = None
+
+    def unwatch(self, listener: Callable[[], None]) -> None:
+        del (self._listeners if listener in self._listeners else self._change_listeners)[listener]
 
     async def topic(self, name: str, *, timeout_s: float) -> TopicView:
         """Return a topic, fetching it if it is not cached. It is then refreshed for as long as it exists.
@@ -153,6 +162,14 @@ class MetadataCache:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LEARN_S):
                     await self.refresh(at_once=True)
+
+    async def current_topic(self, name: str, *, timeout_s: float) -> TopicView:
+        """Like `topic`, but first refreshes a cached topic as `learn` does, without asking for the others."""
+        if name in self.view.topics:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LEARN_S):
+                    await self._refresh(name, at_once=True)
+        return await self.topic(name, timeout_s=timeout_s)
 
     async def _topic_or_error(self, name: str, timeout_s: float) -> TopicView | StreamkeepError:
         try:
@@ -327,7 +344,8 @@ class MetadataCache:
     def _take(self, response: GetMetadataResponse, *, is_lookup: bool) -> None:
         view = self.view
         cluster = view.cluster_epoch, dict(view.addresses)
-        is_new = is_lookup and not any(each.name in view.topics for each in response.topics)
+        cached = [each.name for each in response.topics if each.name in view.topics]
+        leaders = list(map(view.leaders, cached)) if self._change_listeners else []
         if response.stale and not self.view.stale:
             _logger.warning("the reachable coordinators have no quorum: metadata may be stale")
         elif self.view.stale and not response.stale:
@@ -335,7 +353,12 @@ class MetadataCache:
         for name in self.view.apply(response):
             if name not in self.view.topics:
                 self._names.pop(name, None)
-        self._notify(only_new_topics=is_new and cluster == (view.cluster_epoch, view.addresses))
+        is_same_cluster = cluster == (view.cluster_epoch, view.addresses)
+        self._notify(
+            only_new_topics=is_lookup and not cached and is_same_cluster,
+            is_repetition=is_same_cluster
+            and all(old and old == view.leaders(name) for old, name in zip(leaders, cached, strict=False)),
+        )
         if is_lookup and cluster[0] and cluster[0] != view.cluster_epoch:
             self.refresh_soon()  # a forced recovery may have changed every topic
 
@@ -344,11 +367,13 @@ class MetadataCache:
             self._periodic.cancel()
         self._periodic = asyncio.get_running_loop().call_later(wait_s, self.refresh_soon)
 
-    def _notify(self, *, only_new_topics: bool = False) -> None:
+    def _notify(self, *, only_new_topics: bool = False, is_repetition: bool = False) -> None:
         self._is_notifying = False
         for listener, wants_new_topics in list(self._listeners.items()):
             if wants_new_topics or not only_new_topics:
                 listener()
+        for listener in [] if is_repetition else list(self._change_listeners):
+            listener()
 
     @staticmethod
     def _end_round(

@@ -15,7 +15,14 @@ from streamkeep_services.gateway.errors import CallError, failure_of
 from streamkeep_services.gateway.formats import Formats
 from streamkeep_services.gateway.metrics import GatewayMetrics
 from streamkeep_services.gateway.options import GatewayOptions
-from streamkeep_services.gateway.relay import MemoryBudget, NewRecords, PartlyStoredError, Share, store
+from streamkeep_services.gateway.relay import (
+    MemoryBudget,
+    NewRecords,
+    PartlyStoredError,
+    Share,
+    add_due_times,
+    store,
+)
 from streamkeep_services.web.audit import Audit, Call
 from streamkeep_services.web.front import Front
 from streamkeep_services.web.visitors import Visitor
@@ -146,6 +153,8 @@ class Gateway:
         try:
             with self.request(caller, size_bytes):
                 await formats.encode(topic, records)
+                if records.due_ms or records.due_after_ms:
+                    await add_due_times(caller.client, caller.retentions, topic, records)
                 await caller.producer.start()
                 positions = await store(caller.client, caller.producer, topic, records)
         except PartlyStoredError as error:
@@ -155,10 +164,11 @@ class Gateway:
         self.metrics.publish_seconds.observe(self.clock.monotonic() - began_s)
         return positions
 
-    async def look_for_partitions(self) -> None:
-        """Refresh the metadata often, because gateways that disagree send one key to two partitions."""
+    async def maintain(self) -> None:
+        """Expire the cache. Refresh the metadata, as gateways that disagree send a key to two partitions."""
         while True:
             await self.clock.sleep(_REFRESH_S)
+            self.budget.cache.expire(self.clock.monotonic())
             for caller in (self._anyone, *self._callers.values()):
                 if caller.client.metadata.view.topics:
                     caller.client.metadata.refresh_soon()

@@ -60,7 +60,7 @@ _STATUSES: dict[int, tuple[type[Exception], ...]] = {
 }
 _ADVICE = {
     404: "Check that it exists, and that you may describe it.",
-    410: "Replace a cursor with 'earliest' or 'latest'; for a group, use `streamctl group reset`.",
+    410: "Start at 'earliest' or 'latest'; for a group, join with `reset` or use `streamctl group reset`.",
     503: "Try again.",
 }
 """Replaces advice that is meant for programs which use the SDK."""

@@ -27,3 +27,4 @@ class GatewayMetrics(Metrics):
         used = self.gauge("gateway_memory_bytes", "The bytes that count against the memory budget", ["use"])
         for use in budget.used_bytes:
             used.labels(use).set_function(partial(budget.used_bytes.__getitem__, use))
+        used.labels("cache").set_function(lambda: budget.cache.size_bytes)

@@ -47,6 +47,7 @@ class GatewayOptions(FrontOptions):
     max_streams: int = 1_000
     max_callers: int = 500
     stop_timeout_ms: int = 25_000
+    ping_timeout_ms: int = 60_000
 
     def __post_init__(self) -> None:
         FrontOptions.__post_init__(self)

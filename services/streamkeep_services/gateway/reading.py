@@ -10,17 +10,18 @@ from streamkeep_services.gateway.callers import Caller
 from streamkeep_services.gateway.core import Gateway, first_of
 from streamkeep_services.gateway.formats import Formats, Shown
 from streamkeep_services.gateway.options import HEARTBEAT_S
-from streamkeep_services.gateway.relay import Cursor, TopicReader
+from streamkeep_services.gateway.relay import Cursor, Start, TopicReader
 
 
 class Selection(NamedTuple):
     """What a caller wants to read."""
 
     topic: str
-    start: str
+    start: Start
     partitions: Sequence[int]
     key: bytes | None
     formats: Formats
+    is_page: bool = False
 
 
 class Step(NamedTuple):
@@ -29,6 +30,7 @@ class Step(NamedTuple):
     before: Cursor
     records: list[Shown]
     after: Cursor
+    has_caught_up: bool
 
 
 class Reading:
@@ -45,24 +47,23 @@ class Reading:
         if key is not None:
             batches = [_with_key(each, key) for each in batches if key in (each.keys or ())]
         self._gateway.metrics.delivered.inc(sum(map(len, batches)))
-        return Step(
-            before, [await self._selection.formats.show(each) for each in batches], self.reader.cursor
-        )
+        shown = [await self._selection.formats.show(each) for each in batches]
+        return Step(before, shown, self.reader.cursor, self.reader.has_caught_up())
 
     async def follow(
         self, max_records: int, encode: Callable[[Step], bytes], write: Callable[[bytes], Awaitable[None]]
     ) -> None:
         """Write the first cursor, and then records and heartbeats, without end."""
-        await write(encode(Step(self.reader.cursor, [], self.reader.cursor)))
+        await write(encode(Step(self.reader.cursor, [], self.reader.cursor, self.reader.has_caught_up())))
         while True:
             await self._gateway.deliver(self._caller, encode(await self._next(max_records)), write)
 
     async def _next(self, max_records: int) -> Step:
         now = self._gateway.clock.monotonic
-        until_s = now() + HEARTBEAT_S
+        until_s, had_caught_up = now() + HEARTBEAT_S, self.reader.has_caught_up()
         while True:
             step = await self.step(max_records, until_s - now())
-            if step.records or now() >= until_s:
+            if step.records or step.has_caught_up != had_caught_up or now() >= until_s:
                 return step
 
 
@@ -80,7 +81,9 @@ async def read(
             "`key` is compared with the stored bytes, so it cannot be combined with `key_format`"
         )
     with gateway.stream():
-        reader = TopicReader(caller.client, gateway.budget, selection.topic, selection.partitions)
+        reader = TopicReader(
+            caller.client, gateway.budget, selection.topic, selection.partitions, is_page=selection.is_page
+        )
         try:
             await first_of(work(), gateway.fail_when_stopping(), caller.fail_when_revoked())
         finally:

@@ -29,7 +29,6 @@ from streamkeep_services.web.visitors import Visitors
 
 _KEEP_ALIVE_S = 75
 """Longer than proxies keep idle connections, or a publish could fail on one that is just being closed."""
-_FROZEN_CLIENT_MS = 60_000
 _POLL_S = 0.05
 _LAST_RESPONSES_S = 2.0
 
@@ -47,6 +46,8 @@ async def serving(bootstrap: str, options: GatewayOptions) -> AsyncIterator[Addr
     tls = options.tls and replace(options.tls, certificate_file=None, key_file=None)
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(_listen(options.host, options.port))
+        if option := getattr(socket, "TCP_USER_TIMEOUT", None):  # Connections inherit it. Only Linux has it.
+            listener.setsockopt(socket.IPPROTO_TCP, option, options.ping_timeout_ms)
         _listen(options.grpc_host, options.grpc_port).close()  # gRPC would not say why it cannot listen.
         client = await stack.enter_async_context(
             Client(bootstrap, tls=tls, request_timeout_ms=TIMEOUT_S * 1_000)
@@ -68,7 +69,7 @@ async def serving(bootstrap: str, options: GatewayOptions) -> AsyncIterator[Addr
         stack.push_async_callback(rpc.close)
         grpc_port = await rpc.start(_address(options.grpc_host, options.grpc_port))
         await stack.enter_async_context(
-            running(web, listener, gateway.look_for_partitions(), *([front.run()] if front else []))
+            running(web, listener, gateway.maintain(), *([front.run()] if front else []))
         )
         scheme = "https" if options.https_certificate_file else "http"
         try:
@@ -130,16 +131,13 @@ async def _disconnect(web: uvicorn.Server, clock: Clock) -> None:
 
 def _listen(host: str, port: int) -> socket.socket:
     try:
-        listener = listen(host, port)
+        return listen(host, port)
     except OSError as error:
         kind = PortInUseError if error.errno == errno.EADDRINUSE else StartError
         reason = error.strerror.partition(" (")[0] if error.strerror else error
         raise kind(
             f"cannot listen on {_address(host, port)}: {reason}", advice=PortInUseError.advice
         ) from None
-    if option := getattr(socket, "TCP_USER_TIMEOUT", None):  # Connections inherit it. Only Linux has it.
-        listener.setsockopt(socket.IPPROTO_TCP, option, _FROZEN_CLIENT_MS)
-    return listener
 
 
 def _address(host: str, port: int) -> str:

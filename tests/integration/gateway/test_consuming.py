@@ -1,14 +1,17 @@
 """Members of groups and workers of queues."""
 
 import asyncio
+import re
 import signal
 import sys
+import time
 
 import pytest
 
 from streamkeep.gateway.v1 import gateway_pb2 as pb
-from tests.integration.gateway.clients import ack, fails, leave, receive
-from tests.support.waiting import eventually
+from streamkeep_services.gateway.rpc import listener
+from tests.integration.gateway.clients import ack, fails, gateway_of, leave, receive
+from tests.support.waiting import DEADLINE_S, eventually, until
 
 DYING_WORKER = """
 import grpc, os, queue, sys
@@ -106,6 +109,10 @@ async def test_a_wrong_join_or_outcome_is_refused(gateway, topic):
         {"group": "g", "max_unacked": 10_001},
         {"group": "g", "queue_options": {"order": "key"}},
         {"group": "g", "value_format": 9},
+        {"group": "g", "reset": "oldest"},
+        {"group": "g", "client_id": "a\x1b[2J"},
+        {"queue": "q", "client_id": "c" * 250},
+        {"queue": "q", "reset": "earliest"},
         {"queue": "q", "start": "latest"},
         {"queue": "q", "queue_options": {"order": "time"}},
         {"queue": "q", "queue_options": {"max_failures": 0}},
@@ -117,3 +124,73 @@ async def test_a_wrong_join_or_outcome_is_refused(gateway, topic):
     await fails(gateway.join(topic, queue=topic), "FAILED_PRECONDITION")
     await stream.write(pb.ConsumeRequest(retries=[pb.Retry(ack_id=1)]))
     await fails(receive(stream, 1), "INVALID_ARGUMENT", "only the jobs of a queue")
+
+
+@pytest.mark.parametrize("members", [1, 3])
+async def test_a_latest_group_misses_nothing_after_any_first_response(cluster, gateway, members):
+    topic = cluster.topic(partitions=2)
+    for round_ in range(3):
+        await gateway.publish(topic, b"old")
+        fields = {"group": f"{topic}-{round_}", "start": "latest"}
+        joining = [asyncio.create_task(gateway.join(topic, **fields)) for _ in range(members)]
+        await asyncio.wait(joining, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.gather(*(gateway.publish(topic, b"new", partition=each) for each in (0, 1)))
+        await asyncio.gather(*map(leave, await asyncio.gather(*joining)))
+        for partition in (0, 1):
+            await gateway.publish(topic, b"last", partition=partition)
+        stream, values = await gateway.join(topic, **fields), []
+        while values.count(b"last") < 2:
+            values += [each.value for each in await receive(stream, 1)]
+        assert sorted(values) == [b"last", b"last", b"new", b"new"]
+        await leave(stream)
+
+
+@pytest.mark.parametrize(("reset", "offset"), [("earliest", 8), ("latest", 15), ("error", None), ("", None)])
+async def test_a_group_behind_retention_continues_where_reset_says(gateway, admin, topic, reset, offset):
+    await gateway.publish(topic, *[b"old"] * 15)
+    await admin.alter_group_offsets(topic, {(topic, 0): 5})
+    await admin.delete_records({(topic, 0): 8})
+    stream = await gateway.join(topic, group=topic, reset=reset)
+    await gateway.publish(topic, b"new")
+    if offset is None:
+        await fails(receive(stream, 1), "OUT_OF_RANGE", "join with `reset`")
+    else:
+        assert [each.offset for each in await receive(stream, 16 - offset)] == list(range(offset, 16))
+
+
+async def test_operators_see_a_members_own_name(gateway, admin, topic):
+    _streams = [await gateway.join(topic, group=topic, client_id=name) for name in ("billing-7", "")]
+    members = (await admin.describe_groups([topic]))[topic].members
+    assert sorted(each.client_id for each in members) == ["billing-7", "gateway"]
+
+
+async def test_the_log_says_which_limit_a_member_has_reached(cluster, topic, caplog, monkeypatch):
+    monkeypatch.setitem(listener._OPTIONS, "grpc.keepalive_time_ms", 500)
+    async with gateway_of(cluster, ping_timeout_ms=1_000) as gateway:
+        await gateway.publish(topic, b"job")
+        slow = await gateway.join(topic, group=f"{topic}-g", max_processing_ms=1, client_id="slow")
+        await fails(receive(slow, 2), "DEADLINE_EXCEEDED")
+        assert re.search(r"member 'slow' of group .* max_processing_ms \(1\)", caplog.text)
+        program = DYING_WORKER.replace("os.getpid(), 9", f"os.getpid(), {signal.SIGSTOP:d}")
+        blocked = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", program, gateway.grpc_address, topic
+        )
+        try:
+            await until(lambda: "--ping-timeout-ms (1000)" in caplog.text, DEADLINE_S / 2)
+        finally:
+            blocked.kill()
+            await blocked.wait()
+
+
+async def test_a_job_waits_until_it_is_due_and_others_pass_it(gateway, topic):
+    now_ms = time.time_ns() // 10**6
+    await gateway.publish(topic, b"tomorrow", due_after_ms=86_400_000)
+    await gateway.publish(topic, b"soon", due_ms=now_ms + 700)
+    await gateway.publish(topic, b"now")
+    stream, jobs = await gateway.join(topic, queue=topic), {}
+    while len(jobs) < 2:
+        (job,) = await receive(stream, 1)
+        jobs[job.value] = job.delivery_count, time.time_ns() // 10**6
+        await ack(stream, job)
+    assert (sorted(jobs), jobs[b"soon"][0]) == ([b"now", b"soon"], 1)
+    assert jobs[b"soon"][1] >= now_ms + 700

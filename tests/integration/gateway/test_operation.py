@@ -38,6 +38,9 @@ async def test_health_and_reflection_describe_the_service(gateway):
     )
     assert len(answer.file_descriptor_response.file_descriptor_proto) == 1
     assert (await gateway.http.get("/readyz", headers={"host": "pod.example"})).text == "ok\n"
+    for path in ("/healthz", "/readyz"):
+        response = await gateway.http.head(path)
+        assert (response.status_code, response.content) == (200, b"")
 
 
 async def test_a_taken_port_is_named(cluster, gateway):

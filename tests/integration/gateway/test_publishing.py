@@ -1,5 +1,7 @@
 """Publishing over gRPC and HTTP, judged by what the SDK then reads."""
 
+import time
+
 import pytest
 
 from streamkeep import Producer
@@ -209,3 +211,45 @@ async def test_a_json_key_has_the_same_bytes_however_it_is_written(cluster, gate
         )
         await gateway.http.post(f"{path}/records", params={"key": key, "key_format": "registry"})
     assert [each.key.removeprefix(prefix).decode() for each in cluster.records(topic)] == [plain] * 6
+
+
+async def test_due_times_are_stored_as_headers_or_refused_with_the_whole_request(cluster, gateway):
+    topic, day_ms = cluster.topic(partitions=2, settings={"retention_ms": "172800000"}), 86_400_000
+    path, due_ms = f"/v1/topics/{topic}", time.time_ns() // 10**6 + day_ms
+    for bad, text in (
+        ({"due_after_ms": 3 * day_ms}, "retention_ms"),
+        ({"due_ms": due_ms, "timestamp_ms": due_ms - 3 * day_ms}, "retention_ms"),
+        ({"due_after_ms": 366 * day_ms}, "365 days"),
+        ({"due_ms": 2**63 - 1}, "365 days"),
+        ({"due_ms": due_ms // 1_000}, "seconds"),
+        ({"due_ms": -1}, "record 1"),
+    ):
+        records = [pb.NewRecord(partition=0), pb.NewRecord(partition=1, **bad)]
+        await fails(
+            gateway.rpc.Publish(pb.PublishRequest(topic=topic, records=records)), "INVALID_ARGUMENT", text
+        )
+    assert (await gateway.http.post(f"{path}/records?due_ms={due_ms}&due_after_ms=1")).status_code == 400
+    assert cluster.records(topic) == []
+    await gateway.http.post(f"{path}/records?due_ms={due_ms}&partition=0")
+    records = [{"value": "", "partition": 0, **more} for more in ({}, {"due_after_ms": day_ms})]
+    await gateway.http.post(f"{path}/batches", json={"records": records})
+    first, plain, last = (dict(each.headers) for each in cluster.records(topic))
+    assert (first, plain) == ({"streamkeep.due": b"%d" % due_ms}, {})
+    assert due_ms <= int(last["streamkeep.due"]) <= time.time_ns() // 10**6 + day_ms
+
+
+async def test_a_webhooks_own_query_parameters_can_be_ignored(cluster, gateway, topic):
+    path = f"/v1/topics/{topic}/records"
+    assert "add ignore=shop" in (await gateway.http.post(f"{path}?shop=a")).json()["message"]
+    assert (await gateway.http.post(f"{path}?ignore=shop&kye=a")).status_code == 400
+    for query in ("ignore=*&key=k&shop=a&shop=b", "ignore=key&ignore=shop&key=theirs&shop=a"):
+        assert (await gateway.http.post(f"{path}?{query}")).is_success
+    assert [each.key for each in cluster.records(topic)] == [b"k", None]
+
+
+async def test_json_may_begin_with_a_byte_order_mark_and_a_plain_body_keeps_its_own(cluster, gateway, topic):
+    text, path = '{"records": [{"value": "a"}]}', f"/v1/topics/{topic}"
+    for route, headers in ((f"{path}/batches", {}), (f"/topics/{topic}", V2_JSON), (f"{path}/records", {})):
+        assert (await gateway.http.post(route, content=text.encode("utf-8-sig"), headers=headers)).is_success
+    assert [each.value for each in cluster.records(topic)] == [b"a", b'"a"', text.encode("utf-8-sig")]
+    assert "UTF-16" in (await gateway.http.post(f"{path}/batches", content=text.encode("utf-16"))).text

@@ -152,3 +152,67 @@ async def test_the_backlog_of_one_partition_does_not_keep_pages_from_the_others(
         page = await gateway.page(topic, start=page["cursor"], limit=1)
         seen += [each["partition"] for each in page["records"]]
     assert len(seen) < 50
+
+
+async def test_a_reader_starts_at_a_time_or_at_offsets(cluster, gateway):
+    topic = cluster.topic(partitions=2)
+    for partition, value, time_ms in ((0, b"a", 10), (0, b"b", 20), (0, b"c", 30), (1, b"x", 15)):
+        await gateway.publish(topic, value, partition=partition, timestamp_ms=time_ms)
+    for query, expected in (
+        ({"start_time_ms": 0}, "abcx"),
+        ({"start_time_ms": 20}, "bc"),
+        ({"start_offset": "0:2"}, "cx"),
+        ({"start_offset": "0:1", "start": "latest"}, "bc"),
+        ({"start_offset": ["0:3", "1:1"]}, ""),
+        ({"start_offset": "1:0", "start_time_ms": 25}, "cx"),
+    ):
+        page = await gateway.page(topic, **query)
+        assert "".join(sorted(each["value"] for each in page["records"])) == expected, query
+        assert await gateway.values(topic, start=page["cursor"]) == []
+    request = pb.ReadRequest(topic=topic, start_time_ms=25, start_offsets=[{"partition": 1}])
+    assert sorted(each.value for each in await receive(gateway.rpc.Read(request), 2)) == [b"c", b"x"]
+    for query, status in (
+        ({"start_time_ms": 1_800_000_000}, 400),
+        ({"start_time_ms": 1, "start": "latest"}, 400),
+        ({"start_offset": "0:1", "start": page["cursor"]}, 400),
+        ({"start_offset": ["0:1", "0:2"]}, 400),
+        ({"start_offset": "1"}, 400),
+        ({"start_offset": f"0:{2**63}"}, 400),
+        ({"start_offset": "0:1", "partition": 1}, 400),
+        ({"start_offset": "2:0"}, 404),
+        ({"start_offset": "0:4"}, 410),
+    ):
+        await gateway.page(topic, status, **query)
+    for fields in ({"start_time_ms": -1}, {"start_offsets": [{"offset": -2}]}):
+        await fails(gateway.rpc.Read(pb.ReadRequest(topic=topic, **fields)).read(), "INVALID_ARGUMENT")
+
+
+async def test_a_reader_learns_when_it_has_caught_up(cluster, gateway):
+    topic = cluster.topic(partitions=3)
+    assert (await gateway.rpc.Read(pb.ReadRequest(topic=topic, start="earliest")).read()).caught_up
+    for partition in (0, 0, 1):
+        await gateway.publish(topic, *[b"old"] * 1_000, partition=partition)
+    assert (await gateway.rpc.Read(pb.ReadRequest(topic=topic)).read()).caught_up
+    for fields, count in (({}, 3_000), ({"key": b"none"}, 0)):
+        stream = gateway.rpc.Read(pb.ReadRequest(topic=topic, start="earliest", **fields))
+        responses = [await stream.read()]
+        while not responses[-1].caught_up:
+            responses.append(await stream.read())
+        assert sum(len(each.records) for each in responses) == count
+        assert await gateway.values(topic, start=responses[-1].cursor) == []
+    async with gateway.http.stream(
+        "GET", f"/v1/topics/{topic}/events?start_offset=0:1999&partition=0"
+    ) as response:
+        stream = events(response)
+        seen = [await anext(stream) for _ in range(3)]
+    assert [kind for kind, *_ in seen] == ["position", "message", "position"]
+    assert (seen[0][2], seen[2][2]) == ({}, {"caught_up": True})
+
+
+async def test_a_page_from_the_cache_is_checked_like_any_other(gateway, admin, topic):
+    await gateway.publish(topic, b"a", b"b", b"c")
+    cursor = (await gateway.page(topic, limit=1))["cursor"]
+    await gateway.publish(topic, b"d")
+    assert await gateway.values(topic, start=cursor) == list("bcd")
+    await admin.delete_records({(topic, 0): 2})
+    await gateway.page(topic, 410, start=cursor)

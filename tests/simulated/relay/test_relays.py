@@ -4,14 +4,18 @@ import asyncio
 import random
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from itertools import cycle, product
 
 import pytest
 
 from streamkeep import Producer
+from streamkeep.consumer import fetch_link
+from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.errors import DeliveryTimeoutError, StreamkeepError
 from streamkeep_common.limits import MIB
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_services.gateway.relay import (
+    AckTimeoutError,
     GroupRelay,
     MemoryBudget,
     NewRecords,
@@ -158,3 +162,122 @@ def test_a_cursor_is_not_refused_for_good_by_metadata_that_may_be_old():
             assert caught.value.retriable
 
     on_cluster(story)
+
+
+@pytest.fixture
+def fetched_bytes(monkeypatch):
+    """The size of each response that has come from a broker."""
+    sizes, on_fetched = [], fetch_link._Stream.on_fetched
+
+    def counting(stream, reader, fetched):
+        sizes.append(sum(len(each.records) for each in fetched.data.batches))
+        on_fetched(stream, reader, fetched)
+
+    monkeypatch.setattr(fetch_link._Stream, "on_fetched", counting)
+    return sizes
+
+
+async def page(world, budget, start, limit):
+    reader, seen = TopicReader(world.client, budget, "t", is_page=True), []
+    try:
+        await reader.open(start)
+        while len(seen) < limit and not reader.is_at_end:
+            seen += places(await reader.take(limit - len(seen), 5))
+        return seen, str(reader.cursor)
+    finally:
+        await reader.close()
+
+
+@pytest.mark.parametrize(
+    ("partitions", "batch", "gateways", "memory_mib"),
+    [(1, 200, 1, 64), (3, 200, 2, 64), (1, 200, 1, 1), (12, 100, 1, 3), (1, 1, 20, 64)],
+)
+def test_paging_fetches_at_most_twice_what_it_returns(fetched_bytes, partitions, batch, gateways, memory_mib):
+    async def story(world):
+        rng, budgets = random.Random(1), [MemoryBudget(memory_mib * MIB) for _ in range(gateways)]
+        count = max(batch, 100)
+        for partition, _ in product(range(partitions), range(count // batch)):
+            await world.send([rng.randbytes(2_000) for _ in range(batch)], partition=partition)
+        seen, cursor, turns = [], "earliest", cycle(budgets)
+        while len(seen) < partitions * count:
+            more, cursor = await page(world, next(turns), cursor, 20)
+            assert len(more) == 20
+            seen += more
+        assert by_partition(seen) == [(p, n) for p in range(partitions) for n in range(count)]
+        assert sum(fetched_bytes) <= 2 * 2_020 * len(seen)
+        for each in budgets:
+            assert each.cache.size_bytes <= each.limit_bytes and not any(each.used_bytes.values())
+            each.cache.expire(world.client.clock.monotonic() + 301)
+            assert each.cache.size_bytes == 0
+
+    on_cluster(story, partitions=partitions)
+
+
+def test_opening_a_stream_does_not_touch_the_other_readers(monkeypatch):
+    followed, follow_leaders = [], Fetcher._follow_leaders
+    monkeypatch.setattr(Fetcher, "_follow_leaders", lambda it: (followed.append(it), follow_leaders(it)))
+
+    async def story(world):
+        budget = MemoryBudget(MIB)
+        async with AsyncExitStack() as stack:
+            await opened(stack, world, budget)
+            first = followed[0]
+            followed.clear()
+            await opened(stack, world, budget, "latest")
+            for relay in (
+                GroupRelay(world.client, budget, ["t"], group="g", start="latest"),
+                QueueRelay(world.client, budget, "t", queue="q"),
+            ):
+                stack.push_async_callback(relay.close)
+                await relay.join()
+            assert followed and first not in followed
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("kind", ["group", "queue"])
+def test_only_in_a_group_does_a_records_time_begin_when_it_is_the_oldest(kind):
+    async def story(world):
+        await world.send([b""] * 10)
+        options = {"max_unacked": 10, "max_processing_ms": 10_000}
+        if kind == "group":
+            relay = GroupRelay(world.client, MemoryBudget(MIB), ["t"], group="g", **options)
+        else:
+            relay = QueueRelay(world.client, MemoryBudget(MIB), "t", queue="q", **options)
+        await relay.join()
+        watching, ack_ids = asyncio.create_task(relay.watch()), []
+        while len(ack_ids) < 10:
+            ack_ids += [ack_id for each in await relay.take() for ack_id in each.ack_ids]
+        for ack_id in ack_ids[:4]:
+            await asyncio.sleep(8)
+            relay.ack([ack_id])
+        assert watching.done() == (kind == "queue")
+        for ack_id in ack_ids[5:7]:  # Acks of later records are no progress for the oldest.
+            await asyncio.sleep(6)
+            relay.ack([ack_id])
+        assert isinstance(watching.exception(), AckTimeoutError)
+        await relay.close()
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("busy", range(4))
+def test_a_busy_member_keeps_only_the_partitions_whose_records_it_holds(busy):
+    async def story(world):
+        first, second = (
+            GroupRelay(world.client, MemoryBudget(MIB), ["t"], group="g", max_unacked=1) for _ in range(2)
+        )
+        await world.send([b""], partition=busy)
+        await first.join()
+        await first.take()
+        taking = asyncio.create_task(first.take())
+        for partition in range(4):
+            await world.send([b""], partition=partition)
+        await second.join()
+        async with asyncio.timeout(10):
+            (handout,) = await second.take()
+        assert handout.batch.partition != busy
+        await cancel_and_wait(taking)
+        await asyncio.gather(first.close(), second.close())
+
+    on_cluster(story, partitions=4)

@@ -1,4 +1,4 @@
-"""`make trial NAME=gateway`: clients in other languages, behind nginx, while gateways and brokers die."""
+"""`make trial NAME=gateway`: other languages' clients behind nginx, while handlers fail and servers die."""
 
 import argparse
 import json
@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.support.browser import chromium
 from tests.support.ports import HOST, reserve_port
 from tests.support.waiting import DEADLINE_S
-from tests.trials.gateway import guide, production, tools
+from tests.trials.gateway import guide, handlers, production, tools
 from tests.trials.gateway.programs import Program, wait_for
 from tests.trials.gateway.traffic import flowing
 
@@ -24,12 +24,13 @@ _POST = (
 
 def follow_the_guide(folder, browser, origin):
     with guide.followed(folder, origin), browser.new_page() as page, browser.new_page() as foreign:
-        tools.generate_go(folder)
-        tools.build_go(folder, "consume.go")
+        address = re.search(r"localhost:\d+", (folder / "gateway.js").read_text())[0]
+        tools.copy_examples("go", folder / "go")
+        tools.build_go(folder / "go")
         tools.build_java(folder, "Publish.java", "Load.java")
         page.goto(f"http://{origin}/events.html")
         assert tools.run(folder, *tools.JAVA, "Publish") == "stored at offset 4\n"
-        with Program(folder, "go", "./consume") as member:
+        with Program(folder, "go", "go/bin/consume", GATEWAY_ADDRESS=address) as member:
             wait_for(lambda: "billed salt" in member.lines, "Go to get Java's record", member)
         topic = re.search(r"http://[^']+", (folder / "events.html").read_text())[0]
         foreign.goto(f"http://{origin.replace('localhost', HOST)}/events.html")
@@ -111,7 +112,7 @@ def generate_requests(site):
 
 
 def run(folder, records):
-    for name in ("load.js", "Load.java", "rest.js"):
+    for name in ("batches.js", "load.js", "Load.java", "rest.js"):
         shutil.copy(tools.HERE / name, folder)
     port = reserve_port()
     origin = f"localhost:{port}"
@@ -120,6 +121,7 @@ def run(folder, records):
         follow_the_guide(folder, browser, origin)
         with production.started(folder, origin) as site:
             produce_with_kafka_rest(site)
+            handlers.judge(site, ("node", "go"), handlers.FULL)
             assert not run_through(stops, site, records // 5, browser, origin), "a graceful stop repeats"
             run_through(kills, site, records, browser, origin)
             generate_requests(site)
@@ -127,16 +129,22 @@ def run(folder, records):
                 assert "Traceback" not in each.errors, f"{each.name} has logged an unexpected error"
 
 
+def run_handlers(folder, _records):
+    with production.started(folder) as site:
+        handlers.judge(site, ("node", "go"), handlers.FULL)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.trials.gateway", description=__doc__)
     parser.add_argument("--records", type=int, default=200_000, help="through the kills (default 200,000)")
-    records = parser.parse_args().records
+    parser.add_argument("--only", choices=["handlers"], help="run only the examples against their handlers")
+    options = parser.parse_args()
     if missing := tools.missing("go", "javac", "mvn", "node"):
         raise SystemExit(f"the trial needs {', '.join(missing)} on the PATH")
     sys.stdout.reconfigure(line_buffering=True)
     folder = Path(tempfile.mkdtemp(prefix="streamkeep-gateway-"))
     print(f"logs are in {folder}, and stay there if the trial fails")
-    run(folder, records)
+    (run_handlers if options.only else run)(folder, options.records)
     shutil.rmtree(folder)
     print("passed")
 

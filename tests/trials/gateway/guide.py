@@ -2,12 +2,13 @@
 
 import json
 import re
+import signal
 from contextlib import contextmanager
 from itertools import pairwise
 
 from tests.support.documents import Typist, blocks
 from tests.trials.gateway.programs import Program, wait_for
-from tests.trials.gateway.tools import NODE_MODULES, PATH
+from tests.trials.gateway.tools import NODE_MODULES, PATH, changed
 
 BLOCKS = blocks("docs/guides/gateway.md")
 ENDLESS = "# until Ctrl-C"
@@ -16,10 +17,7 @@ ENDLESS = "# until Ctrl-C"
 def printed(title, changes=None):
     """Return the guide's block with that title. Each text that is to be changed must occur in it."""
     (text,) = [each.text for each in BLOCKS if each.title == title]
-    for old, new in (changes or {}).items():
-        assert old in text, f"{title} has no {old}"
-        text = text.replace(old, new)
-    return text
+    return changed(text, changes or {})
 
 
 @contextmanager
@@ -32,7 +30,7 @@ def followed(home, origin="localhost:3000"):
                 (home / block.title).write_text(reader.moved(block.text))
             elif block.kind == "sh" and not block.title:
                 reader.type(block.text, following.text if following.kind == "text" else "...")
-        yield
+        yield reader
     finally:
         reader.shell(".venv/bin/streamctl dev stop")
 
@@ -56,14 +54,37 @@ class _Reader(Typist):
         pattern = ".*".join(map(re.escape, "".join(expected.split()).split("...")))
         assert re.fullmatch(pattern, "".join(output.split())), f"{commands}printed:\n{output}"
 
+    def created_topic(self):
+        command = self.moved(printed("create"))
+        if "error" in (answer := self._ask(command)):
+            answer = self._ask(command.replace(self.bootstrap, answer["error"]["active_address"]))
+        return answer["outcomes"][0]
+
+    def lags(self):
+        """Return the lags of the group and of the queue, by filling in the guide's commands."""
+        find, fetch, describe, list_offsets = self.moved(printed("lag")).replace("\\\n", "").splitlines()
+        group_host, queue_host = (each["leader"]["address"] for each in self._ask(find)["hosts"])
+        offset = self._ask(fetch, HOST=group_host)["groups"][0]["topics"][0]["partitions"][0]["offset"]
+        (topic,) = (metadata := self._ask(describe))["topics"]
+        addresses = {each["broker_id"]: each["address"] for each in metadata["brokers"]}
+        leader = addresses[topic["partitions"][0]["leader"]]
+        end = self._ask(list_offsets, LEADER=leader, TOPIC_ID=topic["topic_id"])["offsets"][0]["offset"]
+        queue = self._ask(printed("queue"), HOST=queue_host)["queue"]
+        return int(end) - int(offset), int(queue["partitions"][0]["lag"])
+
+    def _ask(self, command, **placeholders):
+        return json.loads(self.shell(changed(command, placeholders)))
+
     def _output(self, line, count):
         if line.endswith(ENDLESS):
             with Program(self._home, "endless", *line.removesuffix(ENDLESS).split()) as program:
                 wait_for(lambda: len(program.lines) >= count, line, program)
+                assert program.stop(signal.SIGINT) == 0, program.errors
             return "\n".join(program.lines)
         output = self.shell(line)
         if line.endswith("--detach"):
             status = json.loads(self.shell(".venv/bin/streamctl dev status -o json"))[0]
+            self._addresses["localhost:7101"] = self.bootstrap
             for port, field in ((8082, "gateway_url"), (8083, "gateway_grpc")):
                 self._addresses[f"localhost:{port}"] = f"localhost:{status[field].rpartition(':')[2]}"
         return output

@@ -16,6 +16,7 @@ from tests.trials.gateway import guide, tools
 from tests.trials.gateway.programs import Gateway, Program, wait_for
 
 _CA_VARIABLES = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH")
+PATIENT = ("--ping-timeout-ms", "300000")
 _NGINX = """daemon off; master_process off; pid nginx.pid;
 events {}
 http {
@@ -38,10 +39,10 @@ class Site:
 
 
 @contextmanager
-def started(folder, origin):
-    with Cluster(coordinators=1, brokers=3, secure=True) as cluster, ExitStack() as stack:
+def started(folder, origin="localhost:3000", brokers=3):
+    with Cluster(coordinators=1, brokers=brokers, secure=True) as cluster, ExitStack() as stack:
         flags = ["--login", "--trusted-proxy", "127.0.0.1", "--ca-file", cluster.tls.ca_file]
-        flags += ["--allow-origin", f"http://{origin}"]
+        flags += ["--allow-origin", f"http://{origin}", *PATIENT]
         gateways = [
             stack.enter_context(Gateway(folder, f"gateway-{number}", cluster.bootstrap, *flags))
             for number in (1, 2)
@@ -52,7 +53,18 @@ def started(folder, origin):
             each.wait_until_ready()
         wait_for(lambda: is_port_taken(port), "nginx to listen", nginx)
         trust = dict.fromkeys(_CA_VARIABLES, str(folder / "tls" / "ca.crt"))
-        yield Site(folder, cluster, gateways, f"localhost:{port}", trust | {"AUTHORIZATION": _login(cluster)})
+        address, login = f"localhost:{port}", _login(cluster)
+        variables = {"AUTHORIZATION": login, "GATEWAY_AUTHORIZATION": login, "GATEWAY_ADDRESS": address}
+        yield Site(folder, cluster, gateways, address, trust | variables)
+
+
+def direct_gateway(site, name, *flags):
+    """Return a gateway with TLS of its own. Its pings reach the clients, whereas nginx answers for them."""
+    tls = site.folder / "tls"
+    flags += ("--https-certificate-file", tls / "gateway.crt", "--https-key-file", tls / "gateway.key")
+    return Gateway(
+        site.folder, name, site.cluster.bootstrap, "--login", "--ca-file", site.cluster.tls.ca_file, *flags
+    )
 
 
 def _login(cluster):

@@ -55,8 +55,11 @@ class Program:
 
     def stop(self, number):
         self.process.send_signal(number)
-        self.process.communicate(timeout=DEADLINE_S)
-        return self.process.returncode
+        return self.wait()
+
+    def wait(self):
+        self.process.stdin.close()
+        return self.process.wait(DEADLINE_S)
 
 
 class Gateway(Program):

@@ -11,6 +11,8 @@ from tests.support.documents import ROOT
 from tests.support.kafka.java import JARS, QUICK_START, Jars
 
 HERE = Path(__file__).parent
+EXAMPLES = ROOT / "examples" / "gateway"
+PROTO = ROOT / "client" / "streamkeep" / "gateway" / "v1" / "gateway.proto"
 NODE_MODULES = HERE / "node" / "node_modules"
 PATH = os.pathsep.join(
     [
@@ -46,17 +48,28 @@ def run(folder, *command, **variables):
     return done.stdout
 
 
-def generate_go(folder):
-    """Make a module of the folder's gateway.proto, with the versions that tests/trials/interop pins."""
-    for name in ("go.mod", "go.sum"):
-        shutil.copy(ROOT / "tests" / "trials" / "interop" / "go" / name, folder)
-    run(folder, "go", "mod", "edit", "-module", "example")
-    run(folder, "go", "install", "tool", GOBIN=str(folder / "plugins"))
-    run(folder, *_PROTOC, "--go_out=.", "--go-grpc_out=.", PATH=str(folder / "plugins"))
+def copy_examples(language, folder, changes=None):
+    """Copy the examples in "node" or "go", and the proto. `changes` has the texts to replace, by file."""
+    shutil.copytree(EXAMPLES / language, folder, ignore=shutil.ignore_patterns("node_modules", "place.json"))
+    shutil.copy(PROTO, folder)
+    for name, replacements in (changes or {}).items():
+        (folder / name).write_text(changed((folder / name).read_text(), replacements))
+    if language == "node":
+        (folder / "node_modules").symlink_to(NODE_MODULES)
 
 
-def build_go(folder, source):
-    run(folder, "go", "build", "-buildvcs=false", source)
+def changed(text, replacements):
+    for old, new in replacements.items():
+        assert old in text, f"there is no {old} in:\n{text}"
+        text = text.replace(old, new)
+    return text
+
+
+def build_go(folder):
+    """Build a copy of the examples into its folder bin, as their README says."""
+    run(folder, "go", "install", "tool", GOBIN=str(folder / "bin"))
+    run(folder, *_PROTOC, "--go_out=.", "--go-grpc_out=.", PATH=str(folder / "bin"))
+    run(folder, "go", "build", "-buildvcs=false", "-trimpath", "-o", "bin/", "./...")
 
 
 def build_java(folder, *sources):

@@ -11,14 +11,8 @@ from tests.trials.gateway.programs import Program, wait_for
 BATCH = 100
 KEYS = 37
 """Of each publisher. A batch has several records of each."""
-_GO_LOGIN = {
-    '"log"': '"log"\n"os"',
-    'credentials/insecure"': 'credentials"\n"google.golang.org/grpc/metadata"',
-    "insecure.NewCredentials()": "credentials.NewTLS(nil)",
-    "context.Background()": (
-        'metadata.AppendToOutgoingContext(context.Background(), "authorization", os.Getenv("AUTHORIZATION"))'
-    ),
-}
+_WINDOW = 200
+"""The examples' five records at a time would take too long for all of them."""
 
 
 @contextmanager
@@ -29,9 +23,9 @@ def flowing(site, topic, browser, origin):
         "node": ("node", "load.js", topic),
         "java": (*tools.JAVA, "Load", topic, site.address),
         "node-member": ("node", "consume.js"),
-        "go-member": ("./consume",),
+        "go-member": (f"{topic}-go/bin/consume",),
         "worker": ("node", "work.js"),
-        "batch-worker": ("node", "batches.js"),
+        "batch-worker": ("node", "batches.js", topic),
     }
     login = {"authorization": site.variables["AUTHORIZATION"]}
     with ThreadPoolExecutor() as threads, ExitStack() as stack:
@@ -45,22 +39,16 @@ def flowing(site, topic, browser, origin):
 
 
 def _prepare(site, topic):
-    address = {"localhost:8083": site.address}
-    group = {"orders": topic, "billing": f"{topic}-billing"}
-    login = {"const credentials = grpc.credentials.createInsecure();": guide.printed("credentials")}
+    group = {"orders": topic, "billing": f"{topic}-billing", "Unacked: 5": f"Unacked: {_WINDOW}"}
     page = {"http://localhost:8082": f"https://{site.address}", "orders": topic, "<pre": "<pre hidden"}
     for name, changes in {
-        "gateway.js": address | login,
         "consume.js": group,
-        "consume.go": address | group | _GO_LOGIN,
         "work.js": {"orders": topic, "shipping": f"{topic}-shipping"},
         "events.html": page,
     }.items():
         (site.folder / name).write_text(guide.printed(name, changes))
-    # A message for each job, as work.js sends it, would take minutes for all of them.
-    queue = {"orders": topic, "group: 'billing'": f"queue: '{topic}-shipping', maxUnacked: 500"}
-    (site.folder / "batches.js").write_text(guide.printed("consume.js", queue))
-    tools.build_go(site.folder, "consume.go")
+    tools.copy_examples("go", site.folder / f"{topic}-go", {"consume/main.go": group})
+    tools.build_go(site.folder / f"{topic}-go")
 
 
 class Traffic:

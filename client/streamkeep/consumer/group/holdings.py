@@ -10,7 +10,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -150,6 +150,11 @@ class Holdings:
             self._learn(notice)
             self._settle()
         return notice
+
+    def narrow_notice(self, finished: Collection[TopicPartition]) -> None:
+        """Record that the running rebalance hook has finished with some of its partitions."""
+        if (notice := self._current_notice) is not None:
+            self._current_notice = Notice(notice.kind, [it for it in notice.partitions if it not in finished])
 
     def end_notice(self) -> None:
         """Record that the application's rebalance hook for the current assignment change has returned."""

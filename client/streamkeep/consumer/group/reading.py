@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -193,6 +193,11 @@ class GroupReading:
         group or is still looking up the start offsets of assigned partitions.
         """
         return bool(self._starting) or not self._session.membership.epoch
+
+    def release_early(self, partitions: Collection[TopicPartition]) -> None:
+        """Release revoked partitions while their rebalance hook still waits for others."""
+        self._holdings.narrow_notice(partitions)
+        self._release_and_gain()
 
     def end_notice(self) -> None:
         """Continue the rebalance, now that the application's rebalance hook has returned."""

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamkeep/gateway/v1/gateway.proto\x12\x15streamkeep.gateway.v1\"4\n\x06Header\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"\xc5\x01\n\tNewRecord\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12.\n\x07headers\x18\x03 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Header\x12\x16\n\tpartition\x18\x04 \x01(\x05H\x02\x88\x01\x01\x12\x19\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x03\x88\x01\x01\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0c\n\n_partitionB\x0f\n\r_timestamp_ms\"\xe6\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x31\n\x07records\x18\x02 \x03(\x0b\x32 .streamkeep.gateway.v1.NewRecord\x12\x31\n\nkey_format\x18\x03 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\x04 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x13\n\x0bkey_message\x18\x05 \x01(\t\x12\x15\n\rvalue_message\x18\x06 \x01(\t\"E\n\x0fPublishResponse\x12\x32\n\tpositions\x18\x01 \x03(\x0b\x32\x1f.streamkeep.gateway.v1.Position\"-\n\x08Position\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06offset\x18\x02 \x01(\x03\"\xdc\x01\n\x0e\x43onsumeRequest\x12)\n\x04join\x18\x01 \x01(\x0b\x32\x1b.streamkeep.gateway.v1.Join\x12\x0c\n\x04\x61\x63ks\x18\x02 \x03(\x04\x12-\n\x07retries\x18\x03 \x03(\x0b\x32\x1c.streamkeep.gateway.v1.Retry\x12\x32\n\tpostpones\x18\x04 \x03(\x0b\x32\x1f.streamkeep.gateway.v1.Postpone\x12.\n\x07rejects\x18\x05 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Reject\"\xa3\x02\n\x04Join\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x0f\n\x05group\x18\x02 \x01(\tH\x00\x12\x0f\n\x05queue\x18\x03 \x01(\tH\x00\x12\x13\n\x0bmax_unacked\x18\x04 \x01(\r\x12\x19\n\x11max_processing_ms\x18\x05 \x01(\r\x12\r\n\x05start\x18\x06 \x01(\t\x12:\n\rqueue_options\x18\x07 \x01(\x0b\x32#.streamkeep.gateway.v1.QueueOptions\x12\x31\n\nkey_format\x18\x08 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\t \x01(\x0e\x32\x1d.streamkeep.gateway.v1.FormatB\x06\n\x04kind\"\xa8\x02\n\x0cQueueOptions\x12\x12\n\x05order\x18\x01 \x01(\tH\x00\x88\x01\x01\x12\x15\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04H\x01\x88\x01\x01\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\x03 \x01(\tH\x02\x88\x01\x01\x12\x19\n\x0cmax_failures\x18\x04 \x01(\rH\x03\x88\x01\x01\x12\x17\n\nmax_losses\x18\x05 \x01(\rH\x04\x88\x01\x01\x12\x17\n\nbackoff_ms\x18\x06 \x01(\rH\x05\x88\x01\x01\x12\x1b\n\x0emax_backoff_ms\x18\x07 \x01(\rH\x06\x88\x01\x01\x42\x08\n\x06_orderB\x0b\n\t_delay_msB\x0f\n\r_dead_lettersB\x0f\n\r_max_failuresB\r\n\x0b_max_lossesB\r\n\x0b_backoff_msB\x11\n\x0f_max_backoff_ms\"K\n\x05Retry\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x15\n\x08\x61\x66ter_ms\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06reason\x18\x03 \x01(\tB\x0b\n\t_after_ms\",\n\x08Postpone\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x66ter_ms\x18\x02 \x01(\x04\"(\n\x06Reject\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\"A\n\x0f\x43onsumeResponse\x12.\n\x07records\x18\x01 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Record\"\x98\x02\n\x06Record\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12.\n\x07headers\x18\x03 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Header\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x11\n\tpartition\x18\x05 \x01(\x05\x12\x0e\n\x06offset\x18\x06 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x07 \x01(\x03\x12\x0e\n\x06\x61\x63k_id\x18\x08 \x01(\x04\x12\x0e\n\x06job_id\x18\t \x01(\t\x12\x16\n\x0e\x64\x65livery_count\x18\n \x01(\r\x12\x11\n\tkey_error\x18\x0b \x01(\t\x12\x13\n\x0bvalue_error\x18\x0c \x01(\tB\x06\n\x04_keyB\x08\n\x06_value\"\xc1\x01\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05start\x18\x02 \x01(\t\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x00\x88\x01\x01\x12\x31\n\nkey_format\x18\x05 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\x06 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.FormatB\x06\n\x04_key\"N\n\x0cReadResponse\x12.\n\x07records\x18\x01 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Record\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\t*5\n\x06\x46ormat\x12\x16\n\x12\x46ORMAT_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x46ORMAT_REGISTRY\x10\x01\x32\x9b\x02\n\x0eGatewayService\x12X\n\x07Publish\x12%.streamkeep.gateway.v1.PublishRequest\x1a&.streamkeep.gateway.v1.PublishResponse\x12\\\n\x07\x43onsume\x12%.streamkeep.gateway.v1.ConsumeRequest\x1a&.streamkeep.gateway.v1.ConsumeResponse(\x01\x30\x01\x12Q\n\x04Read\x12\".streamkeep.gateway.v1.ReadRequest\x1a#.streamkeep.gateway.v1.ReadResponse0\x01\x42R\n\x15streamkeep.gateway.v1P\x01Z\x1fstreamkeep/gateway/v1;gatewayv1\xaa\x02\x15Streamkeep.Gateway.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#streamkeep/gateway/v1/gateway.proto\x12\x15streamkeep.gateway.v1\"4\n\x06Header\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"\xf6\x01\n\tNewRecord\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x01\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x02\x88\x01\x01\x12.\n\x07headers\x18\x03 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Header\x12\x16\n\tpartition\x18\x04 \x01(\x05H\x03\x88\x01\x01\x12\x19\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x04\x88\x01\x01\x12\x10\n\x06\x64ue_ms\x18\x06 \x01(\x03H\x00\x12\x16\n\x0c\x64ue_after_ms\x18\x07 \x01(\x03H\x00\x42\x05\n\x03\x64ueB\x06\n\x04_keyB\x08\n\x06_valueB\x0c\n\n_partitionB\x0f\n\r_timestamp_ms\"\xe6\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x31\n\x07records\x18\x02 \x03(\x0b\x32 .streamkeep.gateway.v1.NewRecord\x12\x31\n\nkey_format\x18\x03 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\x04 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x13\n\x0bkey_message\x18\x05 \x01(\t\x12\x15\n\rvalue_message\x18\x06 \x01(\t\"E\n\x0fPublishResponse\x12\x32\n\tpositions\x18\x01 \x03(\x0b\x32\x1f.streamkeep.gateway.v1.Position\"-\n\x08Position\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06offset\x18\x02 \x01(\x03\"\xdc\x01\n\x0e\x43onsumeRequest\x12)\n\x04join\x18\x01 \x01(\x0b\x32\x1b.streamkeep.gateway.v1.Join\x12\x0c\n\x04\x61\x63ks\x18\x02 \x03(\x04\x12-\n\x07retries\x18\x03 \x03(\x0b\x32\x1c.streamkeep.gateway.v1.Retry\x12\x32\n\tpostpones\x18\x04 \x03(\x0b\x32\x1f.streamkeep.gateway.v1.Postpone\x12.\n\x07rejects\x18\x05 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Reject\"\xc5\x02\n\x04Join\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x0f\n\x05group\x18\x02 \x01(\tH\x00\x12\x0f\n\x05queue\x18\x03 \x01(\tH\x00\x12\x13\n\x0bmax_unacked\x18\x04 \x01(\r\x12\x19\n\x11max_processing_ms\x18\x05 \x01(\r\x12\r\n\x05start\x18\x06 \x01(\t\x12:\n\rqueue_options\x18\x07 \x01(\x0b\x32#.streamkeep.gateway.v1.QueueOptions\x12\x31\n\nkey_format\x18\x08 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\t \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\r\n\x05reset\x18\n \x01(\t\x12\x11\n\tclient_id\x18\x0b \x01(\tB\x06\n\x04kind\"\xa8\x02\n\x0cQueueOptions\x12\x12\n\x05order\x18\x01 \x01(\tH\x00\x88\x01\x01\x12\x15\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04H\x01\x88\x01\x01\x12\x19\n\x0c\x64\x65\x61\x64_letters\x18\x03 \x01(\tH\x02\x88\x01\x01\x12\x19\n\x0cmax_failures\x18\x04 \x01(\rH\x03\x88\x01\x01\x12\x17\n\nmax_losses\x18\x05 \x01(\rH\x04\x88\x01\x01\x12\x17\n\nbackoff_ms\x18\x06 \x01(\rH\x05\x88\x01\x01\x12\x1b\n\x0emax_backoff_ms\x18\x07 \x01(\rH\x06\x88\x01\x01\x42\x08\n\x06_orderB\x0b\n\t_delay_msB\x0f\n\r_dead_lettersB\x0f\n\r_max_failuresB\r\n\x0b_max_lossesB\r\n\x0b_backoff_msB\x11\n\x0f_max_backoff_ms\"K\n\x05Retry\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x15\n\x08\x61\x66ter_ms\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06reason\x18\x03 \x01(\tB\x0b\n\t_after_ms\",\n\x08Postpone\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x66ter_ms\x18\x02 \x01(\x04\"(\n\x06Reject\x12\x0e\n\x06\x61\x63k_id\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\"A\n\x0f\x43onsumeResponse\x12.\n\x07records\x18\x01 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Record\"\x98\x02\n\x06Record\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12.\n\x07headers\x18\x03 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Header\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x11\n\tpartition\x18\x05 \x01(\x05\x12\x0e\n\x06offset\x18\x06 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x07 \x01(\x03\x12\x0e\n\x06\x61\x63k_id\x18\x08 \x01(\x04\x12\x0e\n\x06job_id\x18\t \x01(\t\x12\x16\n\x0e\x64\x65livery_count\x18\n \x01(\r\x12\x11\n\tkey_error\x18\x0b \x01(\t\x12\x13\n\x0bvalue_error\x18\x0c \x01(\tB\x06\n\x04_keyB\x08\n\x06_value\"\xa7\x02\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05start\x18\x02 \x01(\t\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x10\n\x03key\x18\x04 \x01(\x0cH\x00\x88\x01\x01\x12\x31\n\nkey_format\x18\x05 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x33\n\x0cvalue_format\x18\x06 \x01(\x0e\x32\x1d.streamkeep.gateway.v1.Format\x12\x1a\n\rstart_time_ms\x18\x07 \x01(\x03H\x01\x88\x01\x01\x12\x36\n\rstart_offsets\x18\x08 \x03(\x0b\x32\x1f.streamkeep.gateway.v1.PositionB\x06\n\x04_keyB\x10\n\x0e_start_time_ms\"a\n\x0cReadResponse\x12.\n\x07records\x18\x01 \x03(\x0b\x32\x1d.streamkeep.gateway.v1.Record\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\t\x12\x11\n\tcaught_up\x18\x03 \x01(\x08*5\n\x06\x46ormat\x12\x16\n\x12\x46ORMAT_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x46ORMAT_REGISTRY\x10\x01\x32\x9b\x02\n\x0eGatewayService\x12X\n\x07Publish\x12%.streamkeep.gateway.v1.PublishRequest\x1a&.streamkeep.gateway.v1.PublishResponse\x12\\\n\x07\x43onsume\x12%.streamkeep.gateway.v1.ConsumeRequest\x1a&.streamkeep.gateway.v1.ConsumeResponse(\x01\x30\x01\x12Q\n\x04Read\x12\".streamkeep.gateway.v1.ReadRequest\x1a#.streamkeep.gateway.v1.ReadResponse0\x01\x42R\n\x15streamkeep.gateway.v1P\x01Z\x1fstreamkeep/gateway/v1;gatewayv1\xaa\x02\x15Streamkeep.Gateway.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,38 +32,38 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamkeep.gateway.v1.gatew
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\025streamkeep.gateway.v1P\001Z\037streamkeep/gateway/v1;gatewayv1\252\002\025Streamkeep.Gateway.V1'
-  _globals['_FORMAT']._serialized_start=2274
-  _globals['_FORMAT']._serialized_end=2327
+  _globals['_FORMAT']._serialized_start=2478
+  _globals['_FORMAT']._serialized_end=2531
   _globals['_HEADER']._serialized_start=62
   _globals['_HEADER']._serialized_end=114
   _globals['_NEWRECORD']._serialized_start=117
-  _globals['_NEWRECORD']._serialized_end=314
-  _globals['_PUBLISHREQUEST']._serialized_start=317
-  _globals['_PUBLISHREQUEST']._serialized_end=547
-  _globals['_PUBLISHRESPONSE']._serialized_start=549
-  _globals['_PUBLISHRESPONSE']._serialized_end=618
-  _globals['_POSITION']._serialized_start=620
-  _globals['_POSITION']._serialized_end=665
-  _globals['_CONSUMEREQUEST']._serialized_start=668
-  _globals['_CONSUMEREQUEST']._serialized_end=888
-  _globals['_JOIN']._serialized_start=891
-  _globals['_JOIN']._serialized_end=1182
-  _globals['_QUEUEOPTIONS']._serialized_start=1185
-  _globals['_QUEUEOPTIONS']._serialized_end=1481
-  _globals['_RETRY']._serialized_start=1483
-  _globals['_RETRY']._serialized_end=1558
-  _globals['_POSTPONE']._serialized_start=1560
-  _globals['_POSTPONE']._serialized_end=1604
-  _globals['_REJECT']._serialized_start=1606
-  _globals['_REJECT']._serialized_end=1646
-  _globals['_CONSUMERESPONSE']._serialized_start=1648
-  _globals['_CONSUMERESPONSE']._serialized_end=1713
-  _globals['_RECORD']._serialized_start=1716
-  _globals['_RECORD']._serialized_end=1996
-  _globals['_READREQUEST']._serialized_start=1999
-  _globals['_READREQUEST']._serialized_end=2192
-  _globals['_READRESPONSE']._serialized_start=2194
-  _globals['_READRESPONSE']._serialized_end=2272
-  _globals['_GATEWAYSERVICE']._serialized_start=2330
-  _globals['_GATEWAYSERVICE']._serialized_end=2613
+  _globals['_NEWRECORD']._serialized_end=363
+  _globals['_PUBLISHREQUEST']._serialized_start=366
+  _globals['_PUBLISHREQUEST']._serialized_end=596
+  _globals['_PUBLISHRESPONSE']._serialized_start=598
+  _globals['_PUBLISHRESPONSE']._serialized_end=667
+  _globals['_POSITION']._serialized_start=669
+  _globals['_POSITION']._serialized_end=714
+  _globals['_CONSUMEREQUEST']._serialized_start=717
+  _globals['_CONSUMEREQUEST']._serialized_end=937
+  _globals['_JOIN']._serialized_start=940
+  _globals['_JOIN']._serialized_end=1265
+  _globals['_QUEUEOPTIONS']._serialized_start=1268
+  _globals['_QUEUEOPTIONS']._serialized_end=1564
+  _globals['_RETRY']._serialized_start=1566
+  _globals['_RETRY']._serialized_end=1641
+  _globals['_POSTPONE']._serialized_start=1643
+  _globals['_POSTPONE']._serialized_end=1687
+  _globals['_REJECT']._serialized_start=1689
+  _globals['_REJECT']._serialized_end=1729
+  _globals['_CONSUMERESPONSE']._serialized_start=1731
+  _globals['_CONSUMERESPONSE']._serialized_end=1796
+  _globals['_RECORD']._serialized_start=1799
+  _globals['_RECORD']._serialized_end=2079
+  _globals['_READREQUEST']._serialized_start=2082
+  _globals['_READREQUEST']._serialized_end=2377
+  _globals['_READRESPONSE']._serialized_start=2379
+  _globals['_READRESPONSE']._serialized_end=2476
+  _globals['_GATEWAYSERVICE']._serialized_start=2534
+  _globals['_GATEWAYSERVICE']._serialized_end=2817
 # @@protoc_insertion_point(module_scope)

@@ -86,6 +86,8 @@ class NewRecord(_message.Message):
     HEADERS_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    DUE_MS_FIELD_NUMBER: _builtins.int
+    DUE_AFTER_MS_FIELD_NUMBER: _builtins.int
     key: _builtins.bytes
     """Records with the same key go to the same partition, and keep their order."""
     value: _builtins.bytes
@@ -94,6 +96,10 @@ class NewRecord(_message.Message):
     """By default the key decides."""
     timestamp_ms: _builtins.int
     """Milliseconds since 1970. The default is the gateway's time."""
+    due_ms: _builtins.int
+    """Milliseconds since 1970."""
+    due_after_ms: _builtins.int
+    """Milliseconds from now, by the gateway's clock."""
     @_builtins.property
     def headers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Header]:
         """Stored in this order."""
@@ -106,10 +112,12 @@ class NewRecord(_message.Message):
         headers: _abc.Iterable[Global___Header] | None = ...,
         partition: _builtins.int | None = ...,
         timestamp_ms: _builtins.int | None = ...,
+        due_ms: _builtins.int = ...,
+        due_after_ms: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_partition", b"_partition", "_timestamp_ms", b"_timestamp_ms", "_value", b"_value", "key", b"key", "partition", b"partition", "timestamp_ms", b"timestamp_ms", "value", b"value"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_partition", b"_partition", "_timestamp_ms", b"_timestamp_ms", "_value", b"_value", "due", b"due", "due_after_ms", b"due_after_ms", "due_ms", b"due_ms", "key", b"key", "partition", b"partition", "timestamp_ms", b"timestamp_ms", "value", b"value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_partition", b"_partition", "_timestamp_ms", b"_timestamp_ms", "_value", b"_value", "headers", b"headers", "key", b"key", "partition", b"partition", "timestamp_ms", b"timestamp_ms", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_partition", b"_partition", "_timestamp_ms", b"_timestamp_ms", "_value", b"_value", "due", b"due", "due_after_ms", b"due_after_ms", "due_ms", b"due_ms", "headers", b"headers", "key", b"key", "partition", b"partition", "timestamp_ms", b"timestamp_ms", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
     _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
@@ -119,6 +127,8 @@ class NewRecord(_message.Message):
     _WhichOneofArgType__timestamp_ms: _TypeAlias = _typing.Literal["_timestamp_ms", b"_timestamp_ms"]  # noqa: Y015
     _WhichOneofReturnType__value: _TypeAlias = _typing.Literal["value"]  # noqa: Y015
     _WhichOneofArgType__value: _TypeAlias = _typing.Literal["_value", b"_value"]  # noqa: Y015
+    _WhichOneofReturnType_due: _TypeAlias = _typing.Literal["due_ms", "due_after_ms"]  # noqa: Y015
+    _WhichOneofArgType_due: _TypeAlias = _typing.Literal["due", b"due"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
     @_typing.overload
@@ -127,6 +137,8 @@ class NewRecord(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__timestamp_ms) -> _WhichOneofReturnType__timestamp_ms | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_due) -> _WhichOneofReturnType_due | None: ...
 
 Global___NewRecord: _TypeAlias = NewRecord  # noqa: Y015
 
@@ -289,6 +301,8 @@ class Join(_message.Message):
     QUEUE_OPTIONS_FIELD_NUMBER: _builtins.int
     KEY_FORMAT_FIELD_NUMBER: _builtins.int
     VALUE_FORMAT_FIELD_NUMBER: _builtins.int
+    RESET_FIELD_NUMBER: _builtins.int
+    CLIENT_ID_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """A consumer group, whose members divide the partitions among themselves."""
     queue: _builtins.str
@@ -297,7 +311,9 @@ class Join(_message.Message):
     """The most unacknowledged records, up to 10,000. The default is 100 in a group and 1 in a queue."""
     max_processing_ms: _builtins.int
     """The stream ends with DEADLINE_EXCEEDED if a record stays unacknowledged for this long, and its records
-    go to other members. The default is 300,000.
+    go to other members. In a group, a record's time begins when it is the oldest unacknowledged one, and in
+    a queue when it is delivered. The default is 300,000. A process that blocks, and so answers no pings,
+    is disconnected after the gateway's --ping-timeout-ms instead.
     """
     start: _builtins.str
     """For groups: where to begin without a committed offset, "earliest" (the default) or "latest"."""
@@ -305,6 +321,12 @@ class Join(_message.Message):
     """The format of the keys."""
     value_format: Global___Format.ValueType
     """The format of the values."""
+    reset: _builtins.str
+    """For groups: where to continue if the next records are gone, "earliest" or "latest". With "error" (the
+    default), the stream ends with OUT_OF_RANGE.
+    """
+    client_id: _builtins.str
+    """The member's name, as operators see it. The default is "gateway"."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """One topic for a queue, and up to 100 for a group."""
@@ -325,10 +347,12 @@ class Join(_message.Message):
         queue_options: Global___QueueOptions | None = ...,
         key_format: Global___Format.ValueType = ...,
         value_format: Global___Format.ValueType = ...,
+        reset: _builtins.str = ...,
+        client_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "kind", b"kind", "queue", b"queue", "queue_options", b"queue_options"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "key_format", b"key_format", "kind", b"kind", "max_processing_ms", b"max_processing_ms", "max_unacked", b"max_unacked", "queue", b"queue", "queue_options", b"queue_options", "start", b"start", "topics", b"topics", "value_format", b"value_format"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "group", b"group", "key_format", b"key_format", "kind", b"kind", "max_processing_ms", b"max_processing_ms", "max_unacked", b"max_unacked", "queue", b"queue", "queue_options", b"queue_options", "reset", b"reset", "start", b"start", "topics", b"topics", "value_format", b"value_format"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "queue"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
@@ -495,7 +519,9 @@ Global___Reject: _TypeAlias = Reject  # noqa: Y015
 
 @_typing.final
 class ConsumeResponse(_message.Message):
-    """The first response is empty, and says that the member has joined. Later empty ones are heartbeats."""
+    """The first response is empty, and says that the member has joined: its group misses nothing that is published
+    from then on. Later empty ones are heartbeats.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -604,6 +630,8 @@ class ReadRequest(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     KEY_FORMAT_FIELD_NUMBER: _builtins.int
     VALUE_FORMAT_FIELD_NUMBER: _builtins.int
+    START_TIME_MS_FIELD_NUMBER: _builtins.int
+    START_OFFSETS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The topic."""
     start: _builtins.str
@@ -616,10 +644,20 @@ class ReadRequest(_message.Message):
     """The format of the keys."""
     value_format: Global___Format.ValueType
     """The format of the values."""
+    start_time_ms: _builtins.int
+    """Instead of `start`: begin each partition at its first record with at least this timestamp, in
+    milliseconds since 1970, or at its end if it has none.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """By default all partitions are read, including those that are added later. Give the same ones with a
         cursor as without.
+        """
+
+    @_builtins.property
+    def start_offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___Position]:
+        """Begin these partitions at these offsets. The others begin at `start` or `start_time_ms`, and by default
+        at their earliest record. Not with a cursor.
         """
 
     def __init__(
@@ -631,14 +669,21 @@ class ReadRequest(_message.Message):
         key: _builtins.bytes | None = ...,
         key_format: Global___Format.ValueType = ...,
         value_format: Global___Format.ValueType = ...,
+        start_time_ms: _builtins.int | None = ...,
+        start_offsets: _abc.Iterable[Global___Position] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_start_time_ms", b"_start_time_ms", "key", b"key", "start_time_ms", b"start_time_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key", "key_format", b"key_format", "partitions", b"partitions", "start", b"start", "topic", b"topic", "value_format", b"value_format"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_start_time_ms", b"_start_time_ms", "key", b"key", "key_format", b"key_format", "partitions", b"partitions", "start", b"start", "start_offsets", b"start_offsets", "start_time_ms", b"start_time_ms", "topic", b"topic", "value_format", b"value_format"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
     _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    _WhichOneofReturnType__start_time_ms: _TypeAlias = _typing.Literal["start_time_ms"]  # noqa: Y015
+    _WhichOneofArgType__start_time_ms: _TypeAlias = _typing.Literal["_start_time_ms", b"_start_time_ms"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__start_time_ms) -> _WhichOneofReturnType__start_time_ms | None: ...
 
 Global___ReadRequest: _TypeAlias = ReadRequest  # noqa: Y015
 
@@ -650,8 +695,11 @@ class ReadResponse(_message.Message):
 
     RECORDS_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
+    CAUGHT_UP_FIELD_NUMBER: _builtins.int
     cursor: _builtins.str
     """The position after these records. It is opaque, and valid on every gateway."""
+    caught_up: _builtins.bool
+    """True once the cursor has passed every record that was committed before the call. It then stays true."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___Record]:
         """Each partition's records come in order."""
@@ -661,10 +709,11 @@ class ReadResponse(_message.Message):
         *,
         records: _abc.Iterable[Global___Record] | None = ...,
         cursor: _builtins.str = ...,
+        caught_up: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caught_up", b"caught_up", "cursor", b"cursor", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

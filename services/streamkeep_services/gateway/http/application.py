@@ -31,6 +31,8 @@ def application(gateway: Gateway) -> ASGIApp:
         found = {
             route.method: (route, match) for pattern, route in _PATTERNS if (match := pattern.fullmatch(path))
         }
+        if "GET" in found and found["GET"][0].is_public:
+            found["HEAD"] = found["GET"]  # The server leaves out the body.
         if scope["method"] not in found:
             failure = CallError(
                 405 if found else 404, f"there is no route {scope['method']} {path}; see /openapi.json"

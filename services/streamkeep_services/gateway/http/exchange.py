@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import parse_qs
@@ -36,7 +37,7 @@ class Exchange:
             text = self.request.scope["query_string"].decode()
             given = parse_qs(text, keep_blank_values=True, errors="strict", max_num_fields=_MAX_PARAMETERS)
             fields: dict[str, Any] = {}
-            for name, values in given.items():
+            for name, values in _heeded(given, kind.__struct_fields__).items():
                 is_list = getattr(kind(), name, None) == ()
                 if len(values) > 1 and not is_list:
                     raise ValueError(f"`{name}` is given more than once")
@@ -48,7 +49,7 @@ class Exchange:
     async def body(self, on_growth: Callable[[int], None]) -> bytes:
         """Return the body. `on_growth` is told its size so far, and may refuse it."""
         if self.request.headers.get("content-encoding", "identity").lower() != "identity":
-            raise CallError(415, "the body must not have a Content-Encoding")
+            raise CallError(415, "the gateway does not decompress; send the body without a Content-Encoding")
         body, declared = bytearray(), int(self.request.headers.get("content-length", 0))
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -90,9 +91,29 @@ class Exchange:
         await self.end(body)
 
 
+def _heeded(given: dict[str, list[str]], known: tuple[str, ...]) -> dict[str, list[str]]:
+    """Remove the parameters that `ignore` names, on a route that has it."""
+    if "ignore" not in known:
+        return given
+    ignored, unknown = set(given.pop("ignore", ())), given.keys() - known
+    if "*" in ignored:
+        ignored |= unknown
+    if unknown := unknown - ignored:
+        name = min(unknown)[:80]
+        raise ValueError(f"the parameter `{name}` is unknown; if it is the sender's own, add ignore={name}")
+    return {name: values for name, values in given.items() if name not in ignored}
+
+
+def json_text(body: bytes) -> bytes:
+    """Remove the byte order mark with which programs on Windows save JSON."""
+    if body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise ValueError("the body is in UTF-16; save it as UTF-8")
+    return body.removeprefix(codecs.BOM_UTF8)
+
+
 def parse(body: bytes, kind: type[S]) -> S:
     try:
-        return msgspec.json.decode(body, type=kind)
+        return msgspec.json.decode(json_text(body), type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ValueError(f"the body is invalid: {error}") from None
 

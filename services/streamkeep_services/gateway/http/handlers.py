@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from functools import partial
 from itertools import chain
 
 import msgspec
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.json import encode
 
 from streamkeep_common.limits import KIB, MIB
@@ -16,11 +15,11 @@ from streamkeep_services.gateway.core import Gateway, first_of
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats
 from streamkeep_services.gateway.http import shapes
-from streamkeep_services.gateway.http.exchange import JSON, Exchange, parse
+from streamkeep_services.gateway.http.exchange import JSON, Exchange, json_text, parse
 from streamkeep_services.gateway.http.records import confluent_records, json_records, new_records
 from streamkeep_services.gateway.options import HEARTBEAT_S
 from streamkeep_services.gateway.reading import Reading, Selection, Step, read
-from streamkeep_services.gateway.relay import NewRecords, Share
+from streamkeep_services.gateway.relay import NewRecords, Share, Start
 
 EVENTS = "text/event-stream"
 CONFLUENT = "application/vnd.kafka.v2+json"
@@ -44,7 +43,12 @@ async def publish_record(
     ]
     body = await _body(gateway, caller, exchange)
     records = NewRecords(
-        [body], [_key(query)], [headers], [] if query.partition is UNSET else [query.partition]
+        [json_text(body) if query.value_format == "registry" else body],
+        [_key(query)],
+        [headers] if headers else (),
+        _column(query.partition),
+        due_ms=_column(query.due_ms),
+        due_after_ms=_column(query.due_after_ms),
     )
     (position,) = await gateway.publish(
         caller, exchange.path["topic"], records, _formats(caller, query), len(body)
@@ -86,7 +90,8 @@ async def produce(gateway: Gateway, caller: Caller, exchange: Exchange, _query: 
 
 async def read_page(gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.PageQuery) -> None:
     """Return the next records, and the cursor after them."""
-    selection, now = _selection(caller, exchange, query, query.start), gateway.clock.monotonic
+    selection = _selection(caller, exchange, query, _start(query, "earliest"))._replace(is_page=True)
+    now = gateway.clock.monotonic
 
     async def collect(reading: Reading, share: Share) -> bytes:
         began_s, reader = now(), reading.reader
@@ -118,29 +123,39 @@ async def read_page(gateway: Gateway, caller: Caller, exchange: Exchange, query:
 async def read_events(
     gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.EventsQuery
 ) -> None:
-    """Follow a topic as server-sent events, whose ids are cursors. `Last-Event-ID` replaces `start`.
+    """Follow a topic as server-sent events, whose ids are cursors. `Last-Event-ID` replaces the start.
 
-    A `message` has a Record. A `position` comes first, and as a heartbeat.
-    A `failure` has an Error, and is the last event.
+    A `message` has a Record. A `position` comes first, and as a heartbeat. It has `caught_up` from the
+    moment when all earlier records have been sent. A `failure` has an Error, and is the last event.
     """
-    selection = _selection(
-        caller, exchange, query, exchange.request.headers.get("last-event-id") or query.start
-    )
+    cursor = exchange.request.headers.get("last-event-id")
+    selection = _selection(caller, exchange, query, Start(cursor) if cursor else _start(query, "latest"))
 
     async def respond(reading: Reading) -> None:
         await exchange.start(200, EVENTS, {"x-accel-buffering": "no"})
         max_records = _EVENT_IDS_BYTES // len(str(reading.reader.cursor))
-        await reading.follow(max_records, partial(_events, selection.formats), exchange.write)
+        await reading.follow(max_records, _Events(selection.formats).encode, exchange.write)
 
     await first_of(read(gateway, caller, selection, respond), exchange.fail_when_disconnected())
 
 
-def _events(formats: Formats, step: Step) -> bytes:
-    if not step.records:
-        return b"retry: 1000\nevent: position\nid: %b\ndata: {}\n\n" % str(step.after).encode()
-    ids = step.before.after_each(shown.batch for shown in step.records)
-    records = chain.from_iterable(json_records(shown, formats) for shown in step.records)
-    return b"".join([b"id: %b\ndata: %b\n\n" % each for each in zip(ids, map(encode, records), strict=True)])
+class _Events:
+    """Encodes the steps of one stream."""
+
+    def __init__(self, formats: Formats) -> None:
+        self._formats, self._had_caught_up = formats, False
+
+    def encode(self, step: Step) -> bytes:
+        ids = step.before.after_each(shown.batch for shown in step.records)
+        records = chain.from_iterable(json_records(shown, self._formats) for shown in step.records)
+        events = [b"id: %b\ndata: %b\n\n" % each for each in zip(ids, map(encode, records), strict=True)]
+        if not events or step.has_caught_up != self._had_caught_up:
+            data = b'{"caught_up":true}' if step.has_caught_up else b"{}"
+            events.append(
+                b"retry: 1000\nevent: position\nid: %b\ndata: %b\n\n" % (str(step.after).encode(), data)
+            )
+        self._had_caught_up = step.has_caught_up
+        return b"".join(events)
 
 
 async def _body(gateway: Gateway, caller: Caller, exchange: Exchange) -> bytes:
@@ -151,6 +166,19 @@ async def _body(gateway: Gateway, caller: Caller, exchange: Exchange) -> bytes:
 
     with Share(gateway.budget, "requests") as share:
         return await exchange.body(count)
+
+
+def _column(number: int | UnsetType) -> list[int]:
+    return [] if number is UNSET else [number]
+
+
+def _start(query: shapes.EventsQuery, default: str) -> Start:
+    return Start.of(
+        None if query.start is UNSET else query.start,
+        None if query.start_time_ms is UNSET else query.start_time_ms,
+        [(int(partition), int(offset)) for partition, offset in (it.split(":") for it in query.start_offset)],
+        default=default,
+    )
 
 
 def _key(query: shapes.RecordQuery | shapes.EventsQuery) -> bytes | None:
@@ -164,5 +192,5 @@ def _formats(caller: Caller, query: shapes.FormatQuery) -> Formats:
     )
 
 
-def _selection(caller: Caller, exchange: Exchange, query: shapes.EventsQuery, start: str) -> Selection:
+def _selection(caller: Caller, exchange: Exchange, query: shapes.EventsQuery, start: Start) -> Selection:
     return Selection(exchange.path["topic"], start, query.partition, _key(query), _formats(caller, query))

@@ -23,12 +23,10 @@ def new_records(batch: shapes.Batch) -> NewRecords:
             ]
         except ValueError as error:
             raise ValueError(f"record {index} {error}") from None
-        rows.append((value, key, headers, each.partition, each.timestamp_ms))
-    values, keys, all_headers, partitions, times_ms = zip(*rows, strict=True)
-    has_times = times_ms.count(None) < len(rows)
-    return NewRecords(
-        values, keys, all_headers if any(all_headers) else (), partitions, times_ms if has_times else ()
-    )
+        rows.append((value, key, headers, each.partition, each.timestamp_ms, each.due_ms, each.due_after_ms))
+    values, keys, all_headers, partitions, *times_ms = zip(*rows, strict=True)
+    used_times_ms = [each if each.count(None) < len(rows) else () for each in times_ms]
+    return NewRecords(values, keys, all_headers if any(all_headers) else (), partitions, *used_times_ms)
 
 
 def _given(name: str, text: shapes.Text, data: bytes | UnsetType, json: shapes.Json = UNSET) -> bytes | None:

@@ -17,7 +17,8 @@ Format = Annotated[
     Meta(description="With `registry`, JSON is converted with the registered schema."),
 ]
 MessageType = Annotated[str, Meta(description="The message type, if the Protobuf schema has several.")]
-Start = Annotated[str, Meta(description="`earliest`, `latest` or a cursor.")]
+Time = Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)]
+Delay = Annotated[int, Meta(ge=-MAX_TIMESTAMP_MS, le=MAX_TIMESTAMP_MS)]
 
 
 class Strict(Struct, forbid_unknown_fields=True):
@@ -44,12 +45,30 @@ class RecordQuery(BatchQuery):
     key: Annotated[str, Meta(description="The record's key.")] | UnsetType = UNSET
     partition: Annotated[Partition, Meta(description="By default the key decides.")] | UnsetType = UNSET
     header: Annotated[tuple[str, ...], Meta(description="The HTTP headers to store with the record.")] = ()
+    due_ms: Annotated[Time, Meta(description="When the job is due, in ms since 1970.")] | UnsetType = UNSET
+    due_after_ms: Annotated[Delay, Meta(description="When the job is due, in ms from now.")] | UnsetType = (
+        UNSET
+    )
+    ignore: Annotated[
+        tuple[str, ...], Meta(description="The sender's own query parameters, or `*` for all unknown ones.")
+    ] = ()
 
 
 class EventsQuery(FormatQuery):
     """What to follow."""
 
-    start: Start = "latest"
+    start: Annotated[str, Meta(description="`latest` (the default), `earliest` or a cursor.")] | UnsetType = (
+        UNSET
+    )
+    start_time_ms: (
+        Annotated[Time, Meta(description="Instead of `start`: a timestamp, in ms since 1970.")] | UnsetType
+    ) = UNSET
+    start_offset: Annotated[
+        tuple[Annotated[str, Meta(pattern="^[0-9]{1,9}:[0-9]{1,19}$")], ...],
+        Meta(
+            description="`PARTITION:OFFSET`. By default, the other partitions begin at their earliest record."
+        ),
+    ] = ()
     partition: Annotated[tuple[Partition, ...], Meta(description="By default, all partitions.")] = ()
     key: Annotated[str, Meta(description="Only the records with this key.")] | UnsetType = UNSET
 
@@ -57,7 +76,9 @@ class EventsQuery(FormatQuery):
 class PageQuery(EventsQuery):
     """What to read once."""
 
-    start: Start = "earliest"
+    start: Annotated[str, Meta(description="`earliest` (the default), `latest` or a cursor.")] | UnsetType = (
+        UNSET
+    )
     limit: Annotated[int, Meta(ge=1, le=MAX_HTTP_RECORDS, description="The most records.")] = 100
     wait_ms: Annotated[
         int, Meta(ge=0, le=TIMEOUT_S * 1_000, description="How long to wait for a first record.")
@@ -84,11 +105,16 @@ class Content(Strict, omit_defaults=True, kw_only=True):
 
 
 class NewRecord(Content):
-    """Has one form of the value, and at most one of the key. A `value` of null is a tombstone."""
+    """Has one form of the value, and at most one of the key. A `value` of null is a tombstone.
+
+    A queue delivers it no earlier than `due_ms` (since 1970) or `due_after_ms` (from now).
+    """
 
     headers: Annotated[tuple[Header, ...], Meta(max_length=MAX_HEADERS_PER_RECORD)] = ()
     partition: Partition | None = None
-    timestamp_ms: Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)] | None = None
+    timestamp_ms: Time | None = None
+    due_ms: Time | None = None
+    due_after_ms: Delay | None = None
 
 
 class Batch(Strict):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Literal, Self, get_args
 
+from streamkeep_services.gateway.relay.cache import CachedFetch, FetchCache
+
 Use = Literal["requests", "fetched", "jobs", "responses"]
 
 MAX_TAILS = 32
@@ -15,11 +17,13 @@ class MemoryBudget:
     """Counts bytes by their use. Each use may grow while the total is below `limit_bytes`.
 
     It may also grow while it has less than an eighth of the limit, so that the others cannot starve it.
+    The `cache` gets what they leave, and at least an eighth too.
     """
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
         self.used_bytes: dict[Use, int] = dict.fromkeys(get_args(Use), 0)
+        self.cache = FetchCache()
         self._waiting: dict[Callable[[], None], None] = {}
         self._tails: dict[Hashable, set[Hashable]] = {}
 
@@ -56,6 +60,15 @@ class MemoryBudget:
         self.used_bytes[use] += size_bytes
         if size_bytes < 0:
             self._serve()
+        elif self.cache.size_bytes:
+            self._shrink_cache()
+
+    def keep(self, fetch: CachedFetch) -> None:
+        self.cache.add(fetch)
+        self._shrink_cache()
+
+    def _shrink_cache(self) -> None:
+        self.cache.shrink_to(max(self.limit_bytes // 8, self.limit_bytes - sum(self.used_bytes.values())))
 
     def _serve(self) -> None:
         while self._waiting and self.has_room("fetched"):

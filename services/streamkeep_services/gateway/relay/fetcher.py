@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from itertools import chain
+from typing import Any
 
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.metrics import ConsumerCounts
-from streamkeep.consumer.options import ConsumerOptions
+from streamkeep.consumer.options import ConsumerOptions, Reset
 from streamkeep.consumer.partition_reader import NOT_SUBSCRIBED, PartitionReader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep_common.limits import KIB, MIB
@@ -27,7 +28,9 @@ TIGHT_TAKE_BYTES = 32 * KIB
 _OBJECT_BYTES = 100
 """About what Python needs for a record or a header, apart from its content."""
 _TAIL_CREDIT_BYTES = 32 * KIB
-_BACKLOG_CREDIT_BYTES = 256 * KIB
+_FIRST_CREDIT_BYTES = 2 * KIB
+_MAX_CREDIT_BYTES = 256 * KIB
+"""The credit for a backlog doubles up to this, so that a short read fetches little more than it takes."""
 _RESERVED_BYTES = 2 * MIB
 """What a fetch is expected to need until it arrives: a producer's largest usual batch, decoded."""
 _RESERVED_S = 2.0
@@ -48,8 +51,9 @@ def decoded_bytes(batch: ConsumedBatch) -> int:
 class BudgetFetcher(Fetcher):
     """A fetcher whose `take` returns no more than `allow` has allowed."""
 
-    def __init__(self, client: Client, budget: MemoryBudget) -> None:
-        super().__init__(client, ConsumerOptions(), ConsumerCounts())
+    def __init__(self, client: Client, budget: MemoryBudget, reset: Reset = "error") -> None:
+        super().__init__(client, ConsumerOptions(reset=reset), ConsumerCounts())
+        client.metadata.skip_repetitions(self._follow_leaders)
         self.answered = asyncio.Event()
         """Set whenever a partition may have got its watermarks or an error."""
         self._budget = budget
@@ -60,7 +64,7 @@ class BudgetFetcher(Fetcher):
         self._awaited_until_s = 0.0
         self._room_records = self._room_bytes = self._take_bytes = 0
         self._is_waiting = self._has_progressed = False
-        self._reviews = 0
+        self._reviews = self._arrived_bytes = 0
         self._timer: asyncio.TimerHandle | None = None
 
     def allow(self, records: int) -> None:
@@ -69,8 +73,11 @@ class BudgetFetcher(Fetcher):
         self._room_records = records
         self._room_bytes = self._take_bytes = TIGHT_TAKE_BYTES if is_tight else TAKE_BYTES
 
-    def shuffle(self) -> None:
-        """Reorder the partitions' turns, or a series of short reads could always serve the same one."""
+    def new_reader(self, *arguments: Any, **options: Any) -> PartitionReader:
+        return PartitionReader(*arguments, **options)
+
+    def order_turns(self, *, continues: bool) -> None:  # noqa: ARG002
+        """Shuffle the partitions, or a series of short reads could always serve the same one."""
         self._low = dict.fromkeys(self._client.rng.sample(list(self._low), len(self._low)))
 
     def assign(self, readers: list[PartitionReader], *, window_bytes: int = 0) -> None:  # noqa: ARG002
@@ -143,6 +150,7 @@ class BudgetFetcher(Fetcher):
         self._count()
         if reader.buffered_bytes and reader is self._awaited:
             self._awaited, self._has_progressed = None, True
+            self._arrived_bytes += reader.buffered_bytes
             self._reserved.resize(0)
         self._ask()
 
@@ -164,12 +172,15 @@ class BudgetFetcher(Fetcher):
         for reader in self._low:
             is_behind = reader.fetch_offset < reader.end_offset and not reader.buffered_bytes
             if is_behind and reader.subscription != NOT_SUBSCRIBED and reader.credit_bytes <= 0:
-                self._awaited, self._awaited_until_s = reader, self._client.clock.monotonic() + _RESERVED_S
                 del self._low[reader]
-                self._reserved.resize(_RESERVED_BYTES)
-                self._grant(reader, _BACKLOG_CREDIT_BYTES)
-                self._review_later()
+                self._fetch(reader)
                 return
+
+    def _fetch(self, reader: PartitionReader) -> None:
+        self._awaited, self._awaited_until_s = reader, self._client.clock.monotonic() + _RESERVED_S
+        self._reserved.resize(_RESERVED_BYTES)
+        self._grant(reader, min(max(_FIRST_CREDIT_BYTES, self._arrived_bytes), _MAX_CREDIT_BYTES))
+        self._review_later()
 
     def _grant(self, reader: PartitionReader, credit_bytes: int) -> None:
         link = self._routes[reader].link

@@ -7,13 +7,22 @@ from collections.abc import Sequence
 
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
-from streamkeep.consumer.options import MAX_PROCESSING_MS, GroupStart
-from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.consumer.group.reading import GroupReading
+from streamkeep.consumer.options import MAX_PROCESSING_MS, GroupStart, Reset
+from streamkeep.consumer.partition_reader import UNKNOWN
+from streamkeep.groups.membership import Membership
+from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnknownMemberError
+from streamkeep_common.errors import StreamkeepError, UnavailableError, UnknownMemberError
+from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_services.gateway.relay.budget import MemoryBudget
 from streamkeep_services.gateway.relay.fetcher import BudgetFetcher
-from streamkeep_services.gateway.relay.members import Handout, Relay
+from streamkeep_services.gateway.relay.members import Handout, Pending, Relay
+
+_POLL = RetryPolicy(first_wait_ms=5, max_wait_ms=200)
+_OTHERS_S = 3.0
+"""How long other members get to store their start offsets. Those that start at "earliest" never do."""
+_REBALANCE_CHECK_S = 1.0
 
 
 class GroupRelay(Relay):
@@ -30,24 +39,72 @@ class GroupRelay(Relay):
         *,
         group: str,
         start: GroupStart = "earliest",
+        reset: Reset = "error",
         max_unacked: int = 100,
         max_processing_ms: int = MAX_PROCESSING_MS,
         client_id: str = "",
     ) -> None:
         super().__init__(client, max_unacked, max_processing_ms)
-        self._topics = topics
+        self._client, self._topics, self._group = client, topics, group
+        self._start, self._reset = start, reset
         self._consumer = Consumer(
             client, group=group, start=start, max_processing_ms=None, null_headers=True, client_id=client_id
         )
-        self._fetcher = BudgetFetcher(client, budget)
+        self._fetcher = BudgetFetcher(client, budget, reset)
         self._consumer.member.fetch_with(self._fetcher)
         self._committing = asyncio.Lock()
         self._last_commit: dict[TopicPartition, CommittedOffset] = {}
 
     async def join(self) -> None:
+        """Return only when the group cannot miss a record that is published from then on."""
+        partitions, timeout_s = [], self._client.request_timeout_s
         for topic in self._topics:
-            await self._consumer.partitions_for(topic)
+            view = await self._client.metadata.current_topic(topic, timeout_s=timeout_s)
+            partitions += [TopicPartition(topic, number) for number in range(len(view.partitions))]
         await self._consumer.subscribe(self._topics, on_revoked=self._on_revoked, on_lost=self._on_lost)
+        try:
+            async with asyncio.timeout(timeout_s):
+                if self._start != "earliest":
+                    await self._until_starts_are_stored(partitions)
+                if self._reset == "latest":
+                    await self._until_resets_are_stored()
+        except TimeoutError:
+            raise UnavailableError(
+                f"group '{self._group}' has not found its start offsets within {timeout_s:g} s"
+            ) from None
+
+    async def _until_starts_are_stored(self, partitions: list[TopicPartition]) -> None:
+        """Each owner looks up the ends of its partitions after it has joined, and commits them."""
+        if not (missing := await self._without_offset(partitions)):
+            return
+        await self._consumer.end_offsets(missing)  # No owner can begin while a leader is away.
+        backoff, until_s = Backoff(_POLL, self._client.rng), self._clock.monotonic() + _OTHERS_S
+        while missing := await self._without_offset(missing):
+            self._raise_failure()
+            membership = await self._rebalance()
+            are_others = membership.epoch and membership.topic_ids.keys().isdisjoint(missing)
+            if are_others and self._clock.monotonic() > until_s:
+                return
+            await self._clock.sleep(backoff.next_wait_s())
+
+    async def _without_offset(self, partitions: list[TopicPartition]) -> list[TopicPartition]:
+        answers = await fetch_offsets(
+            self._client, {self._group: []}, timeout_s=self._client.request_timeout_s
+        )
+        if isinstance(stored := answers[self._group], StreamkeepError):
+            raise stored
+        return [each for each in partitions if each not in stored]
+
+    async def _until_resets_are_stored(self) -> None:
+        """A partition reports its end only once its position is valid."""
+        backoff = Backoff(_POLL, self._client.rng)
+        while True:
+            self._raise_failure()
+            membership, readers = await self._rebalance(), self._fetcher.readers
+            owned = membership.topic_ids
+            if membership.epoch and all(it in readers and readers[it].end_offset != UNKNOWN for it in owned):
+                return await self.flush()
+            await self._clock.sleep(backoff.next_wait_s())
 
     def stop(self) -> None:
         super().stop()
@@ -78,14 +135,48 @@ class GroupRelay(Relay):
 
     async def _maintain(self) -> None:
         await self.flush()
-        for reader in self._fetcher.readers.values():  # Busy partitions would keep `take` from raising this.
+        self._raise_failure()  # Busy partitions would keep `take` from raising it.
+
+    def _raise_failure(self) -> None:
+        for reader in self._fetcher.readers.values():
             if reader.failure is not None and not reader.buffered_bytes:
                 raise reader.failure
 
+    def _began_s(self, oldest: Pending) -> float:
+        return max(oldest.since_s, self._oldest_since_s)
+
+    async def _until_room(self) -> None:
+        """Give up revoked partitions meanwhile, or a client that is busy with others would keep them."""
+        while not self._has_room():
+            try:
+                async with asyncio.timeout(_REBALANCE_CHECK_S):
+                    await self._until(self._has_room)
+            except TimeoutError:
+                if not self._is_stopped:
+                    await self._rebalance()
+
+    async def _rebalance(self) -> Membership:
+        """Run the hooks that are due, as a read would."""
+        await self._reading.admit(self._consumer.member.run_hook)
+        return self._reading.membership
+
+    @property
+    def _reading(self) -> GroupReading:
+        assert self._consumer.member.group is not None, "the member has subscribed"
+        return self._consumer.member.group
+
     async def _on_revoked(self, partitions: list[TopicPartition]) -> None:
+        """Release each partition as soon as its own records are acknowledged."""
         leaving = set(partitions)
-        await self._until(lambda: leaving.isdisjoint(each.partition for each in self._unacked.values()))
-        await self.flush()
+
+        def finished() -> set[TopicPartition]:
+            return leaving.difference(each.partition for each in self._unacked.values())
+
+        while leaving:
+            await self._until(lambda: bool(finished()))
+            leaving.difference_update(released := finished())
+            await self.flush()
+            self._reading.release_early(released)
 
     def _on_lost(self, _partitions: list[TopicPartition]) -> None:
         raise UnknownMemberError("the member has lost its partitions")

@@ -19,7 +19,7 @@ from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, queue_definition
 from streamkeep_services.gateway.relay.budget import MemoryBudget, Share
 from streamkeep_services.gateway.relay.fetcher import decoded_bytes
-from streamkeep_services.gateway.relay.members import Handout, Relay
+from streamkeep_services.gateway.relay.members import Handout, Pending, Relay
 
 MAX_UNACKED_BYTES = 8 * MIB
 _UNSTARTED_BYTES = 256 * KIB
@@ -78,11 +78,16 @@ class QueueRelay(Relay):
     async def join(self) -> None:
         await self._member.join()
 
-    def ack(self, ack_ids: Sequence[int]) -> None:
-        self.settle(ack_ids, "acknowledged")
-
     def settle(self, ack_ids: Sequence[int], verdict: Verdict) -> None:
         """Like `ack`, but with any outcome, such as `Retry`, `Postpone` or `Reject`. The first one counts."""
+        self._check(ack_ids)
+        self._apply_acks()
+        self._settle(ack_ids, verdict)
+
+    def _acknowledge(self, ack_ids: Sequence[int]) -> None:
+        self._settle(ack_ids, "acknowledged")
+
+    def _settle(self, ack_ids: Sequence[int], verdict: Verdict) -> None:
         self._forget(ack_ids)
         settled = [self._jobs.pop(ack_id) for ack_id in ack_ids if ack_id in self._jobs]
         for job, _ in settled:
@@ -101,12 +106,16 @@ class QueueRelay(Relay):
             raise LeaseLostError(f"queue '{self._member.queue}' has not confirmed the last outcomes")
 
     async def close(self, *, is_lost: bool = False) -> None:
+        self._apply_acks()
         if is_lost:
             for job, _ in self._jobs.values():
                 self._member.abandon(job)
         self._jobs.clear()
         self._held.resize(0)
         await self._member.leave(None, FLUSH_S)
+
+    def _began_s(self, oldest: Pending) -> float:
+        return oldest.since_s
 
     def _room(self) -> int:
         if self._held.size_bytes < MAX_UNACKED_BYTES and self._budget.has_room("jobs"):

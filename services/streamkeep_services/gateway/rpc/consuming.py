@@ -10,6 +10,7 @@ from streamkeep import Postpone, Reject, Retry
 from streamkeep.errors import StreamkeepError
 from streamkeep.gateway.v1 import gateway_pb2 as pb
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.seams.real.network_server import HALF_CLOSE_SETTLES_S
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_services.gateway.callers import Caller
@@ -22,6 +23,9 @@ from streamkeep_services.gateway.rpc.streams import DisconnectedError, Stream
 
 _LAST_FLUSH_S = 5.0
 _MAX_REASON = 1_000
+_CLIENT_ID = "gateway"
+_DISCONNECTED = "%s has disconnected after %.0f s of silence, and its %d unacknowledged record(s) come again"
+_PING_LIMIT = "it has reached --ping-timeout-ms (%d)"
 
 _logger = get_logger("streamkeep.gateway.rpc.consuming")
 
@@ -39,6 +43,9 @@ class _Session:
         self._gateway, self._caller, self._stream = gateway, caller, stream
         self._formats = formats_of(caller, join)
         self._relay = _relay_for(gateway, caller, join)
+        kind = f"queue {join.queue!r}" if join.queue else f"group {join.group!r}"
+        self._name = f"member {join.client_id or _CLIENT_ID!r} of {kind}"
+        self._heard_s = gateway.clock.monotonic()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def run(self) -> None:
@@ -56,11 +63,24 @@ class _Session:
             self._tasks = [start_task(each()) for each in work]
             await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
             next(task for task in self._tasks if task.done()).result()
-        except (asyncio.CancelledError, DisconnectedError, AckTimeoutError):
+        except (asyncio.CancelledError, DisconnectedError, AckTimeoutError) as error:
             is_lost = True
+            self._log_loss(error)
             raise
         finally:
             await finish(self._leave(is_lost=is_lost))
+
+    def _log_loss(self, error: BaseException) -> None:
+        """Say which limit was reached. gRPC does not tell why a connection has closed."""
+        unacked, limit_ms = self._relay.unacked, self._gateway.options.ping_timeout_ms
+        silent_s = min(self._gateway.clock.monotonic() - self._heard_s, self._relay.processing_s)
+        facts = self._name, silent_s, unacked
+        if isinstance(error, AckTimeoutError):
+            _logger.warning("%s has lost its stream: %s", self._name, error)
+        elif unacked and silent_s * 1_000 >= limit_ms:
+            _logger.warning(f"{_DISCONNECTED}; if its process was blocked, {_PING_LIMIT}", *facts, limit_ms)
+        elif unacked:
+            _logger.info(_DISCONNECTED, *facts)
 
     async def _leave(self, *, is_lost: bool) -> None:
         """Commit before cancelling the tasks, because that lets a waiting rebalance take the partitions."""
@@ -91,6 +111,7 @@ class _Session:
     async def _listen(self) -> None:
         """Apply the client's messages. Return once it has half-closed the stream and they are stored."""
         while (request := await self._stream.read(pb.ConsumeRequest)) is not None:
+            self._heard_s = self._gateway.clock.monotonic()
             self._apply(request)
         self._relay.stop()
         await self._relay.flush()
@@ -126,17 +147,21 @@ class _Session:
 
 
 def _relay_for(gateway: Gateway, caller: Caller, join: pb.Join) -> Relay:
-    options: dict[str, Any] = {"client_id": "gateway"}
+    options: dict[str, Any] = {"client_id": _CLIENT_ID}
     options |= {
         name: value
-        for name in ("max_unacked", "max_processing_ms", "start")
+        for name in ("max_unacked", "max_processing_ms", "start", "reset", "client_id")
         if (value := getattr(join, name))
     }
+    if len(join.client_id) > MAX_GROUP_NAME or not join.client_id.isprintable():
+        raise ValueError(f"`client_id` may have at most {MAX_GROUP_NAME} characters, all printable")
     if join.queue:
         if len(join.topics) != 1:
             raise ValueError(f"a queue needs exactly one name in `topics`, not {len(join.topics)}")
         if join.start:
             raise ValueError("`start` is only for groups; a queue starts at the beginning of its topic")
+        if join.reset:
+            raise ValueError("`reset` is only for groups; a queue continues at the earliest job")
         options |= {field.name: value for field, value in join.queue_options.ListFields()}
         return QueueRelay(caller.client, gateway.budget, join.topics[0], queue=join.queue, **options)
     if not join.group:
@@ -145,6 +170,8 @@ def _relay_for(gateway: Gateway, caller: Caller, join: pb.Join) -> Relay:
         raise ValueError(f"a group needs from 1 to {MAX_TOPICS} names in `topics`, not {len(join.topics)}")
     if join.start not in ("", "earliest", "latest"):
         raise ValueError(f"`start` must be 'earliest' or 'latest', not {join.start[:80]!r}")
+    if join.reset not in ("", "error", "earliest", "latest"):
+        raise ValueError(f"`reset` must be 'error', 'earliest' or 'latest', not {join.reset[:80]!r}")
     if join.queue_options.ListFields():
         raise ValueError("`queue_options` is only for queues")
     return GroupRelay(caller.client, gateway.budget, join.topics[:], group=join.group, **options)

@@ -26,11 +26,10 @@ _OPTIONS = dict(SERVER_OPTIONS) | {
     "grpc.max_concurrent_streams": 2**31 - 1,  # At this limit, calls would wait instead of being refused.
     "grpc.http2.lookahead_bytes": 128 * KIB,
     "grpc.max_metadata_size": 16 * KIB,
-    "grpc.keepalive_timeout_ms": 60_000,
-    "grpc.http2.ping_timeout_ms": 60_000,
     "grpc.server.max_pending_requests": 10_000,
     "grpc.server.max_pending_requests_hard_limit": 10_000,
 }
+_PING_TIMEOUTS = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
 _LAST_STATUSES_S = 1.0
 
 
@@ -41,7 +40,7 @@ class RpcListener:
         self._options = gateway.options
         self._server = grpc.aio.server(
             handlers=[handlers(gateway), Reflection([SERVICE])],
-            options=list(_OPTIONS.items()),
+            options=list((_OPTIONS | dict.fromkeys(_PING_TIMEOUTS, gateway.options.ping_timeout_ms)).items()),
             maximum_concurrent_rpcs=gateway.options.max_streams + MAX_OTHER_CALLS,
         )
         self._stopping: asyncio.Task[None] | None = None

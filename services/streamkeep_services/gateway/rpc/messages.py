@@ -34,20 +34,26 @@ def new_records(request: pb.PublishRequest) -> NewRecords:
         )
     given = request.records[:]
     has_headers = any(map(attrgetter("headers"), given))
+    has_due = _is_used(given, "due")
     return NewRecords(
         [each.value or optional(each, "value") for each in given],
         [each.key or optional(each, "key") for each in given],
         [[(it.name, optional(it, "value")) for it in each.headers] for each in given] if has_headers else (),
         _rare_column(given, "partition"),
         _rare_column(given, "timestamp_ms"),
+        _rare_column(given, "due_ms") if has_due else (),
+        _rare_column(given, "due_after_ms") if has_due else (),
     )
 
 
 def _rare_column(
-    records: Sequence[pb.NewRecord], name: Literal["partition", "timestamp_ms"]
+    records: Sequence[pb.NewRecord], name: Literal["partition", "timestamp_ms", "due_ms", "due_after_ms"]
 ) -> Sequence[int | None]:
-    is_used = any(map(pb.NewRecord.HasField, records, repeat(name)))
-    return [optional(each, name) for each in records] if is_used else ()
+    return [optional(each, name) for each in records] if _is_used(records, name) else ()
+
+
+def _is_used(records: Sequence[pb.NewRecord], name: Any) -> bool:
+    return any(map(pb.NewRecord.HasField, records, repeat(name)))
 
 
 def positions_bytes(positions: Sequence[tuple[int, int]]) -> bytes:

@@ -14,6 +14,7 @@ from streamkeep_services.gateway.core import Gateway
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.options import MAX_GRPC_RECORDS
 from streamkeep_services.gateway.reading import Selection, Step, read
+from streamkeep_services.gateway.relay import Start
 from streamkeep_services.gateway.rpc.consuming import consume
 from streamkeep_services.gateway.rpc.messages import (
     formats_of,
@@ -78,12 +79,10 @@ async def _publish(gateway: Gateway, caller: Caller, stream: Stream) -> bytes:
 
 async def _read(gateway: Gateway, caller: Caller, stream: Stream) -> None:
     request = await stream.first(pb.ReadRequest)
+    offsets = [(each.partition, each.offset) for each in request.start_offsets]
+    start = Start.of(request.start or None, optional(request, "start_time_ms"), offsets, default="latest")
     selection = Selection(
-        request.topic,
-        request.start or "latest",
-        request.partitions,
-        optional(request, "key"),
-        formats_of(caller, request),
+        request.topic, start, request.partitions, optional(request, "key"), formats_of(caller, request)
     )
     await read(
         gateway, caller, selection, lambda it: it.follow(MAX_GRPC_RECORDS, _read_response, stream.write)
@@ -91,6 +90,5 @@ async def _read(gateway: Gateway, caller: Caller, stream: Stream) -> None:
 
 
 def _read_response(step: Step) -> bytes:
-    return b"".join(
-        [*map(records_bytes, step.records), pb.ReadResponse(cursor=str(step.after)).SerializeToString()]
-    )
+    rest = pb.ReadResponse(cursor=str(step.after), caught_up=step.has_caught_up)
+    return b"".join([*map(records_bytes, step.records), rest.SerializeToString()])
