@@ -180,9 +180,9 @@ security: setup ## The network contract over TLS, rolling restarts and certifica
 allocations: setup ## Memory that decompression bombs make a broker allocate
 	$(BIN)/pytest -q tests/trials/allocation_trial.py
 
-gateway: setup ## Node, Go, Java and Chromium behind nginx, while gateways and brokers die; needs micromamba (RECORDS)
+gateway: setup ## Node, Go, Java and Chromium behind nginx, while handlers fail and servers die; needs micromamba (RECORDS, ONLY=handlers)
 	tests/trials/gateway/install.sh trial
-	$(BIN)/python -m tests.trials.gateway $(if $(RECORDS),--records $(RECORDS))
+	$(BIN)/python -m tests.trials.gateway $(if $(RECORDS),--records $(RECORDS)) $(if $(ONLY),--only $(ONLY))
 
 interop: setup ## Clients in Go, Node and grpcurl, generated from the protos (WRITERS)
 	@$(BIN)/python -m tests.trials.interop $(WRITERS)

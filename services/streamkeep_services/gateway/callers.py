@@ -10,7 +10,7 @@ from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats, converter_for
 from streamkeep_services.gateway.options import TIMEOUT_S, GatewayOptions
-from streamkeep_services.gateway.relay import Retentions
+from streamkeep_services.gateway.relay import DueTimeWriter
 from streamkeep_services.web.visitors import Visitor
 
 
@@ -20,7 +20,7 @@ class Caller:
     def __init__(self, client: Client, options: GatewayOptions, visitor: Visitor | None = None) -> None:
         self.client, self.visitor, self._options = client, visitor, options
         self.producer = Producer(client, delivery_timeout_ms=TIMEOUT_S * 1_000)
-        self.retentions = Retentions(client)
+        self.due_times = DueTimeWriter(client)
         self.publishing_bytes = self.unread_bytes = 0
 
     def formats(self, *, key: bool, value: bool, key_message: str = "", value_message: str = "") -> Formats:

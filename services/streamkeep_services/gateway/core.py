@@ -20,7 +20,6 @@ from streamkeep_services.gateway.relay import (
     NewRecords,
     PartlyStoredError,
     Share,
-    add_due_times,
     store,
 )
 from streamkeep_services.web.audit import Audit, Call
@@ -154,7 +153,7 @@ class Gateway:
             with self.request(caller, size_bytes):
                 await formats.encode(topic, records)
                 if records.due_ms or records.due_after_ms:
-                    await add_due_times(caller.client, caller.retentions, topic, records)
+                    await caller.due_times.write(topic, records)
                 await caller.producer.start()
                 positions = await store(caller.client, caller.producer, topic, records)
         except PartlyStoredError as error:

@@ -4,19 +4,20 @@ Unlike consumers, these readers share one `MemoryBudget`, and take acknowledgeme
 task. They return committed records as bytes.
 """
 
-from streamkeep.producer.retentions import Retentions
 from streamkeep_services.gateway.relay.budget import MemoryBudget, Share
 from streamkeep_services.gateway.relay.cursors import Cursor
+from streamkeep_services.gateway.relay.due import DueTimeWriter
 from streamkeep_services.gateway.relay.groups import GroupRelay
 from streamkeep_services.gateway.relay.members import AckTimeoutError, Handout, Relay
 from streamkeep_services.gateway.relay.queues import QueueRelay
-from streamkeep_services.gateway.relay.sending import NewRecords, PartlyStoredError, add_due_times, store
+from streamkeep_services.gateway.relay.sending import NewRecords, PartlyStoredError, store
 from streamkeep_services.gateway.relay.starts import Start
 from streamkeep_services.gateway.relay.topics import TopicReader
 
 __all__ = [
     "AckTimeoutError",
     "Cursor",
+    "DueTimeWriter",
     "GroupRelay",
     "Handout",
     "MemoryBudget",
@@ -24,10 +25,8 @@ __all__ = [
     "PartlyStoredError",
     "QueueRelay",
     "Relay",
-    "Retentions",
     "Share",
     "Start",
     "TopicReader",
-    "add_due_times",
     "store",
 ]

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain, groupby, zip_longest
+from itertools import chain, groupby
 
 from streamkeep._cluster.client import Client
 from streamkeep.producer.delivery import Deliveries, Delivery, may_be_stored, positions_of
-from streamkeep.producer.due import DueTimes, check_distance
 from streamkeep.producer.producer import Producer
-from streamkeep.producer.retentions import Retentions
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     BatchTooLargeError,
@@ -19,7 +17,6 @@ from streamkeep_common.errors import (
     StreamkeepError,
 )
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_TIMESTAMP_MS
-from streamkeep_services.gateway.relay.starts import checked_time_ms
 
 _REFUSED_FOR_CONTENT = (BatchTooLargeError, InvalidTimestampError, MissingKeyError)
 
@@ -43,31 +40,6 @@ class PartlyStoredError(Exception):
     def __init__(self, reason: StreamkeepError, outcomes: str) -> None:
         super().__init__(reason, outcomes)
         self.reason, self.outcomes = reason, outcomes
-
-
-async def add_due_times(client: Client, retentions: Retentions, topic: str, records: NewRecords) -> None:
-    """Put the due times into the records' headers. Raises ValueError if a queue could not keep one."""
-    now_ms, times_ms = client.clock.now_ms(), []
-    for index, (due_ms, after_ms) in enumerate(zip_longest(records.due_ms, records.due_after_ms)):
-        try:
-            times_ms.append(_due_ms(due_ms, after_ms, now_ms))
-        except ValueError as error:
-            raise ValueError(f"record {index}: {error}") from None
-    stamps_ms = [now_ms if each is None else each for each in records.timestamps_ms]
-    times = DueTimes(times_ms, stamps_ms or now_ms, now_ms)
-    times.check(topic, await retentions.confirmed(topic, times.fit))
-    records.headers = [each or () for each in times.added_to(records.headers)]  # type: ignore[misc]
-
-
-def _due_ms(due_ms: int | None, after_ms: int | None, now_ms: int) -> int | None:
-    if after_ms is not None:
-        if due_ms is not None:
-            raise ValueError("give either due_ms or due_after_ms, not both")
-        due_ms = now_ms + max(0, after_ms)
-    if due_ms is not None:
-        check_distance(due_ms - now_ms)
-        checked_time_ms("due_ms", due_ms)
-    return due_ms
 
 
 async def store(client: Client, producer: Producer, topic: str, records: NewRecords) -> list[tuple[int, int]]:
