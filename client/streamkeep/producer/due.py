@@ -117,7 +117,7 @@ class DueTimes(NamedTuple):
 def due_time_ms(due: object, now_ms: int) -> int:
     """Return the time that a `due` argument stands for, rounded up. Raises TypeError or ValueError."""
     if isinstance(due, timedelta):
-        due_ms = now_ms - (-due // _MS)
+        due_ms = now_ms + due // _MS + bool(due % _MS)
     elif not isinstance(due, datetime):
         raise TypeError(f"due must be a datetime with a time zone, or a timedelta, not {due!r}")
     elif due.utcoffset() is None:

@@ -87,6 +87,7 @@ def test_the_sender_refuses_what_cannot_wait_and_follows_a_raised_retention():
             (60, TypeError, "timedelta"),
             (7 * DAY, ValueError, "retention_ms is 604800000"),
             (datetime.max.replace(tzinfo=UTC), ValueError, "365 days"),
+            (timedelta.max, ValueError, "365 days"),
         ]:
             with pytest.raises(error, match=words):
                 await send("t", b"x", due=due)
