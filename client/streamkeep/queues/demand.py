@@ -31,7 +31,7 @@ class Demand:
         """The number of jobs that have finished since the last measurement."""
         self.record_bytes = 1
         self._base = self._prefetch = self._extra = 0
-        self._skipped_s = now_s
+        self._arrived_s = now_s
         self._prefetches = False
         self._measured_s = now_s
 
@@ -40,12 +40,15 @@ class Demand:
         ahead = min(self._prefetch + self._extra, MAX_UNSTARTED_BYTES // self.record_bytes)
         return min(self._base + ahead, MAX_HELD) if self._base else 0
 
-    def note_arrivals(self, not_due: int, now_s: float) -> None:
-        """Note how many of the jobs that have just arrived are not due."""
-        self._extra, self._skipped_s = min(2 * not_due, MAX_PREFETCH), now_s
+    def begin_arrivals(self, now_s: float) -> None:
+        """Note that a response has brought jobs. Only the latest response counts for `note_not_due`."""
+        self._extra, self._arrived_s = 0, now_s
+
+    def note_not_due(self, count: int) -> None:
+        self._extra = min(self._extra + 2 * count, MAX_PREFETCH)
 
     def forget_arrivals(self, before_s: float) -> None:
-        if self._skipped_s < before_s:
+        if self._arrived_s < before_s:
             self._extra = 0
 
     def set(self, base: int, *, prefetches: bool) -> None:
