@@ -122,7 +122,7 @@ class ShareFetch:
             MAX_RESPONSE_BYTES // len(self._session.partitions), MIN_TOPIC_BYTES, self._min_bytes
         )
         link.used_s = self._broker.clock.monotonic()
-        if not link.relay.is_wanting(link.used_s):
+        if not link.relay.is_asking:
             self._unanswered.append(link)
         link.relay.want(Demand(partitions, self._room.records, min(share_bytes, self._max_bytes)))
         link.wake()
@@ -149,11 +149,12 @@ class ShareFetch:
         await session.wait_until(lambda: self._has_enough() or session.permit.is_hurried, self._deadline_s)
         if session.permit.is_hurried and not self._has_enough():
             # Leaving before the hosts have answered would let another broker's backlog starve this one's.
-            probes = [(each.relay, each.relay.probe()) for each in self._unanswered if each.may_deliver]
-            for each in self._unanswered:
+            probed = [each for each in self._unanswered if not each.problem]
+            for each in probed:
+                each.relay.probe()
                 each.wake()
             await session.wait_until(
-                lambda: self._has_enough() or all(relay.stored >= number for relay, number in probes),
+                lambda: self._has_enough() or not any(each.relay.is_probing for each in probed),
                 self._deadline_s,
             )
         # Otherwise a slow consumer would only ever get the topic whose host responds first.

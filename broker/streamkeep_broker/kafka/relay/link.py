@@ -206,7 +206,8 @@ class RelayLink:
                 True,
                 "",
             )
-        self.relay.receive(response.queue, now_s, has_memory=self._budget.has_room())
+        if response.HasField("queue"):
+            self.relay.receive(response.queue, now_s, has_memory=self._budget.has_room())
         self.wake()
         self._on_change()
 

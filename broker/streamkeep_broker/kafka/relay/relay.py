@@ -54,6 +54,7 @@ class Relay:
         """The number of the last settlement that the host has stored."""
         self.was_passed_over = False
         """Whether records went back unclaimed since the last response."""
+        self.is_probing = self._owes_probe = False
         self.notices: defaultdict[Notice, list[OffsetRange]] = defaultdict(list)
         """To be logged and cleared before the next request is sent."""
         self._wants_until_s = -math.inf
@@ -80,13 +81,14 @@ class Relay:
     def want_until(self, time_s: float) -> None:
         self._wants_until_s = time_s
 
-    def is_wanting(self, now_s: float) -> bool:
-        return now_s < self._wants_until_s and bool(self.demand.partitions)
+    @property
+    def is_asking(self) -> bool:
+        """Whether the host knows that this relay wants records."""
+        return self._offer is not None and bool(self._offer.partitions)
 
-    def probe(self) -> int:
-        """Return a value that `stored` reaches only once the host has answered the current demand."""
-        self._outcomes.setdefault("released", [])
-        return self.decided
+    def probe(self) -> None:
+        """Have the host answer even if it has no records. Its next answer clears `is_probing`."""
+        self.is_probing = self._owes_probe = True
 
     def acquire(self, room: Room, now_s: float) -> list[Delivery]:
         """Lock the records that have arrived and fit into a response, and return them."""
@@ -169,6 +171,7 @@ class Relay:
     # --- the host ---
 
     def receive(self, response: QueueResponse, now_s: float, *, has_memory: bool) -> None:
+        self.is_probing = self._owes_probe
         while self._unanswered and self._unanswered[0].number <= response.settled:
             self.stored = self._unanswered.popleft().number
         for lease in response.leases:
@@ -186,13 +189,17 @@ class Relay:
     def next_request(self, now_s: float, *, has_memory: bool) -> QueueRequest | None:
         """Return what the host must be told, or None if it knows enough."""
         offer, known = self._make_offer(is_open=has_memory and now_s < self._wants_until_s), self._offer
-        if known is not None and not self._outcomes and self._room_of(offer) == self._room_of(known):
+        has_news = self._outcomes or self._owes_probe
+        if known is not None and not has_news and self._room_of(offer) == self._room_of(known):
             return None
         self._offer, request = offer, QueueRequest()
         request.CopyFrom(offer)
         if known is None:
             request.held.CopyFrom(pack_ranges(each[:3] for each in self.locks))
             request.settlements.extend(self._unanswered)
+        if self._owes_probe:
+            self._owes_probe = False
+            request.settlements.add()  # The host answers it like a repeated one, and writes nothing.
         if self._outcomes:
             settlement = Settlement(
                 number=self.decided, delays_ms=[0] * len(self._outcomes.get("retried", ()))
