@@ -6,6 +6,7 @@ import pytest
 
 from streamkeep import Consumer
 from streamkeep.errors import StreamkeepError
+from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
 from tests.simulated.queues.test_share_sessions import QUEUE, with_group
@@ -131,6 +132,18 @@ def test_waiting_records_outlive_their_host_and_their_own_deletion():
         assert await group.session(other).poll() == []
 
     with_group(story, brokers=3)
+
+
+def test_records_are_copied_although_the_cache_keeps_no_batch(monkeypatch):
+    async def story(group):
+        await prepare(group)
+        for _ in range(3):
+            await group.send(2)
+        await reject(group, 6)
+        assert [each.value for each in await letters(group)] == [b"x" * 10] * 6
+
+    monkeypatch.setattr(FrameCache.__init__, "__defaults__", (2,))
+    with_group(story)
 
 
 def test_unsetting_the_topic_drops_the_waiting_records_with_a_report(caplog):

@@ -445,6 +445,7 @@ class HostedQueue:
         return self.state.cursors.get(partition, Cursor(0))
 
     def fetched(self) -> None:
+        self.letter_writer.fetched()
         self.wake()
 
     def log_start_moved(self, partition: int, offset: int) -> None:

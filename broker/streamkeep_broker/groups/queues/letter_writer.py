@@ -48,6 +48,7 @@ GATHER_S: Final = 0.02
 MAX_RETRY_S: Final = 2.0
 READ_TIMEOUT_S: Final = 3.0
 WARNING_INTERVAL_S: Final = 10.0
+_NOWHERE: Final[tuple[int, int]] = -1, -1
 
 _logger = logging.getLogger(__name__)
 
@@ -85,17 +86,27 @@ class LetterWriter:
         self._clock = environment.clock
         self._group, self._source = queue.definition.share_group, queue.definition.topic
         self._woken = AutoResetEvent()
+        self._fetched = AutoResetEvent()
+        self._wanted = _NOWHERE
+        """The partition and offset of the record that is being copied."""
+        self._frame: Frame | None = None
         self._next_warning_s = -float("inf")
 
     def wake(self) -> None:
         if self._queue.state.undeliverable:
             self._woken.set()
 
+    def fetched(self) -> None:
+        """Take the wanted batch as it arrives, because a full cache may evict it at once."""
+        if self._wanted != _NOWHERE and self._take_frame() is not None:
+            self._fetched.set()
+
     async def run(self) -> None:
         pause_s = GATHER_S
         while await self._woken.wait():
             while self._queue.state.undeliverable:
                 self._report(await self._pass())
+                self._wanted, self._frame = _NOWHERE, None
                 pause_s = min(2 * pause_s, MAX_RETRY_S) if self.problem else GATHER_S
                 await self._clock.sleep(pause_s)
             self.problem = ""
@@ -210,11 +221,25 @@ class LetterWriter:
             return None, None
 
     async def _fetch(self, partition: int, offset: int) -> Frame | None:
-        reader, deadline_s = self._queue.reader, self._clock.monotonic() + READ_TIMEOUT_S
-        while (frame := reader.old_frame(partition, offset)) is None:
-            if (source := reader.sources.get(partition)) is not None and offset < source.log_start_offset:
+        held = self._frame
+        if (
+            held is not None
+            and self._wanted[0] == partition
+            and held.base_offset <= offset < held.next_offset
+        ):
+            return held
+        self._wanted, self._frame = (partition, offset), None
+        deadline_s = self._clock.monotonic() + READ_TIMEOUT_S
+        while (frame := self._take_frame()) is None:
+            source = self._queue.reader.sources.get(partition)
+            if source is not None and offset < source.log_start_offset:
                 return None
             if self._clock.monotonic() >= deadline_s:
                 raise TimedOutError(f"cannot read offset {offset} of {self._source}-{partition} to copy it")
-            await self._clock.sleep(GATHER_S)
+            await self._fetched.wait(READ_TIMEOUT_S / 10)
         return frame
+
+    def _take_frame(self) -> Frame | None:
+        if self._frame is None:
+            self._frame = self._queue.reader.old_frame(*self._wanted)
+        return self._frame
