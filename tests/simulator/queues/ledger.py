@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from streamkeep.producer.due import due_of
 from streamkeep.queues.jobs import state_of
 from streamkeep.queues.member import QueueMember
 from streamkeep_broker.groups.queues.describe import describe_queue
@@ -89,6 +90,7 @@ class Ledger:
         self.require(state_of(job).lease.failures <= self._retries[delivery[:2]], COUNTED, job)
         self.require(state_of(job).lease.losses <= self._removals, COUNTED, job)
         self.require(self._delay_ms is None or now_ms >= job.timestamp_ms + self._delay_ms, DUE, job)
+        self.require(now_ms >= (due_of(job.headers) or 0), DUE, job)
         if self._is_ordered and job.value != ABORTED:
             key, sequence = _position(job)
             self.require(sequence == 0 or (key, sequence - 1) in self._finished, ORDERED, job)

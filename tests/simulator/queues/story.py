@@ -7,6 +7,7 @@ one healthy broker, and only the programs fail, but more often.
 import asyncio
 from collections import Counter
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 from functools import partial
 from unittest.mock import patch
 
@@ -184,7 +185,8 @@ class QueuesWorld:
         )
 
     async def _write(self):
-        sequences = Counter()
+        sequences, rng = Counter(), self.simulation.rng("due times")
+        later = rng.choice((0, 0, 0.2))
         kinds = ("good",) if self.is_transactional else ("good",) * 8 + ("flaky", "bad")
         async with Producer(self.client) as producer:
             await producer.partitions_for(INPUT)
@@ -195,7 +197,8 @@ class QueuesWorld:
                     values.append(b"%s:%d:%s" % (key, sequences[key], self.rng.choice(kinds).encode()))
                     sequences[key] += 1
                 self.ledger.written.update(values)
-                sent.append(await producer.send_many(INPUT, values, keys=keys))
+                due = [timedelta(seconds=rng.uniform(0, 2)) if rng.random() < later else None for _ in keys]
+                sent.append(await producer.send_many(INPUT, values, keys=keys, due=due if later else None))
                 await asyncio.sleep(self.rng.uniform(0, (2 if self.is_faulty else 0.5) * FAULTY_S / BATCHES))
             for deliveries in sent:
                 await deliveries
