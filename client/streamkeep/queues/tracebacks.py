@@ -18,9 +18,12 @@ def traceback_of(error: BaseException) -> str:
         return str(of_child)
     if error.__traceback__ is None and error.__cause__ is None:
         return ""
+    try:
+        parts = format_exception(type(error), error, _from_handler(error.__traceback__))
+    except Exception as failure:  # An exception's own `__getattr__` may raise. It still needs a letter.
+        return f"<formatting the traceback raised {type(failure).__name__}>"
     text = "".join(
-        part if len(part) <= _PART_CHARACTERS else f"{part[:_PART_CHARACTERS]}...\n"
-        for part in format_exception(type(error), error, _from_handler(error.__traceback__))
+        each if len(each) <= _PART_CHARACTERS else f"{each[:_PART_CHARACTERS]}...\n" for each in parts
     )
     if len(text) <= MAX_FACT_CHARACTERS:
         return text

@@ -1,5 +1,7 @@
 """A dead letter shows where its job failed, unless that would cost it anything else."""
 
+import logging
+
 import pytest
 
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD
@@ -62,4 +64,21 @@ def test_the_traceback_is_omitted_before_anything_is_truncated(size, header_coun
         assert letter.value == value
         assert not {"error.traceback", "error.truncated"} & dict(letter.headers).keys()
 
+    on_cluster(story)
+
+
+def test_an_exception_that_cannot_be_formatted_still_gets_its_letter(monkeypatch):
+    class FieldsError(Exception):
+        def __getattr__(self, name):
+            return {}[name]
+
+    async def story(world):
+        async def handler(job):
+            raise FieldsError
+
+        await world.send([b"job"])
+        async with world.working(handler, max_failures=1):
+            await world.described(lambda info: info.dead)
+
+    monkeypatch.setattr(logging.getLogger("streamkeep.queues.member"), "disabled", True)
     on_cluster(story)
