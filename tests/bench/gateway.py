@@ -9,14 +9,14 @@ import asyncio
 import http.client
 import json
 import statistics
+import sys
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 
 import grpc
-import psutil
 
 from streamkeep import Client, Consumer, Producer, QueueConsumer
 from streamkeep.gateway.v1 import gateway_pb2 as pb
@@ -28,11 +28,13 @@ from tests.trials.gateway.programs import Gateway
 BATCH = 500
 KEYS, VALUES = [b"key-%d" % n for n in range(BATCH)], [b"x" * 100] * BATCH
 LONE_RECORDS = 1_000
+SINGLE_JOBS = 3_000
 BACKLOG_MIB = 4
 """What each stream has to read. It exceeds the buffers between the gateway and a client that has stopped."""
 LARGE_VALUE = b"x" * 2**14
 STREAMS_PER_CONNECTION = 10
 CPU_TARGET, LATENCY_TARGET_MS, MEMORY_TARGET_MIB = 3, 1, 300
+SINGLE_ACK_TARGET_US, OPENING_TARGET = 525, 12
 
 
 def channel_to(gateway, *options):
@@ -82,11 +84,15 @@ class Remote:
 
     def __init__(self, gateway, channel, connection):
         self._stub, self._http = GatewayServiceStub(channel), connection
-        self._process = psutil.Process(gateway.process.pid)
+        self._pid, self._threads_ns = gateway.process.pid, {}
         self._records = [pb.NewRecord(key=key, value=value) for key, value in zip(KEYS, VALUES, strict=True)]
 
     def cpu_s(self):
-        return sum(self._process.cpu_times()[:2])
+        """Add up the threads' times, because the process's own is counted in ticks of 10 ms."""
+        for each in Path(f"/proc/{self._pid}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                self._threads_ns[each] = int((each / "schedstat").read_text().split()[0])
+        return sum(self._threads_ns.values()) / 1e9
 
     async def publish(self, topic, count):
         request = pb.PublishRequest(topic=topic, records=self._records)
@@ -117,12 +123,32 @@ class Remote:
     async def queue(self, topic, count):
         await self._consume(pb.Join(topics=[topic], queue=f"{topic}-jobs", max_unacked=BATCH), count)
 
-    async def _consume(self, join, count):
+    async def acknowledge_singly(self, topic, count, window):
+        join = pb.Join(topics=[topic], queue=f"{topic}-{window}", max_unacked=window)
+        await self._consume(join, count, acks_per_message=1)
+
+    async def open_streams(self, topic, count):
+        """Return the CPU time that it takes to open them, one after the other."""
+        streams, before_s = [], self.cpu_s()
+        for _ in range(count):
+            streams.append(self._stub.Read(pb.ReadRequest(topic=topic)))
+            await streams[-1].read()
+        cost_s = self.cpu_s() - before_s
+        for each in streams:
+            each.cancel()
+        while self.cpu_s() - before_s > 0.02:  # Until the gateway has closed them.
+            before_s = self.cpu_s()
+            await asyncio.sleep(0.2)
+        return cost_s
+
+    async def _consume(self, join, count, acks_per_message=2 * BATCH):
         stream = self._stub.Consume()
         await stream.write(pb.ConsumeRequest(join=join))
         while count > 0:
             count -= len(records := (await stream.read()).records)
-            await stream.write(pb.ConsumeRequest(acks=[each.ack_id for each in records]))
+            ack_ids = [each.ack_id for each in records]
+            for start in range(0, len(ack_ids), acks_per_message):
+                await stream.write(pb.ConsumeRequest(acks=ack_ids[start : start + acks_per_message]))
         await stream.done_writing()
         while (response := await stream.read()) is not grpc.aio.EOF:
             assert not response.records, "records were repeated"
@@ -177,6 +203,32 @@ async def latency(cluster, direct, remote):
         print(f"  {name} adds {added:.2f} ms ({verdict(added, LATENCY_TARGET_MS, ' ms')})")
 
 
+async def single_acks(cluster, producer, remote, rounds):
+    costs_us = defaultdict(list)
+    for _ in range(rounds):
+        topic = await cluster.topic(partitions=3)
+        await (await producer.send_many(topic, VALUES[:1] * SINGLE_JOBS))
+        for window in (1, 10):
+            before_s = remote.cpu_s()
+            await remote.acknowledge_singly(topic, SINGLE_JOBS, window)
+            costs_us[window].append((remote.cpu_s() - before_s) / SINGLE_JOBS * 1e6)
+    print("CPU time per job that is acknowledged in a message of its own:")
+    for window, each in costs_us.items():
+        cost_us = statistics.median(each)
+        print(
+            f"  max_unacked {window:<2} {cost_us:4.0f} us ({verdict(cost_us, SINGLE_ACK_TARGET_US, ' us')})"
+        )
+
+
+async def opening(cluster, remote, rounds, count):
+    topic, counts = await cluster.topic(partitions=3), (max(1, count // 10), count)
+    await remote.open_streams(topic, 1)
+    costs_s = [[await remote.open_streams(topic, each) for each in counts] for _ in range(rounds)]
+    few_s, many_s = map(statistics.median, zip(*costs_s, strict=True))
+    print(f"CPU time to open streams: {few_s:.2f} s for {counts[0]:,}, {many_s:.2f} s for {count:,}:")
+    print(f"  {many_s / few_s:.1f}x ({verdict(many_s / few_s, OPENING_TARGET, 'x')})")
+
+
 async def memory(cluster, producer, gateway, count):
     """All streams follow one topic. Those that read must get all of it, although the others have stopped."""
     topic, records = await cluster.topic(partitions=3), BACKLOG_MIB * 2**20 // len(LARGE_VALUE)
@@ -208,7 +260,7 @@ async def measure(folder, options):
         Producer(client) as producer,
     ):
         with (
-            Gateway(folder, "gateway", cluster.bootstrap) as gateway,
+            Gateway(folder, "gateway", cluster.bootstrap, python=options.python) as gateway,
             closing(http.client.HTTPConnection(gateway.http)) as connection,
         ):
             gateway.wait_until_ready()
@@ -216,6 +268,10 @@ async def measure(folder, options):
                 sides = Direct(client, producer), Remote(gateway, channel, connection)
                 await cpu_time(cluster, *sides, options.rounds, options.batches * BATCH)
                 await latency(cluster, *sides)
+                await single_acks(cluster, producer, sides[1], options.rounds)
+                await opening(cluster, sides[1], options.rounds, options.streams)
+        with Gateway(folder, "fresh", cluster.bootstrap, python=options.python) as gateway:
+            gateway.wait_until_ready()
             await memory(cluster, producer, gateway, options.streams)
 
 
@@ -223,7 +279,8 @@ def main():
     parser = argparse.ArgumentParser(prog="python -m tests.bench.gateway", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="counted rounds (default 3)")
     parser.add_argument("--batches", type=int, default=400, help="in each workload (default 400)")
-    parser.add_argument("--streams", type=int, default=1_000, help="for the memory (default 1,000)")
+    parser.add_argument("--streams", type=int, default=1_000, help="the most at a time (default 1,000)")
+    parser.add_argument("--python", default=sys.executable, help="runs the gateway, as of another release")
     with tempfile.TemporaryDirectory() as folder:
         asyncio.run(measure(Path(folder), parser.parse_args()))
 

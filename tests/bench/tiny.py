@@ -23,7 +23,10 @@ SIZES = {
     "bench.fleet": ("--rates 100 --seconds 1 --peers none", {"WARM_S": 1}),
     "bench.flushes": ("--requests 10 --peers none", {"SIZES": (1, 4)}),
     "bench.forks": ("--rounds 1 --records 2000", {}),
-    "bench.gateway": ("--rounds 1 --batches 2 --streams 4", {"LONE_RECORDS": 10, "BACKLOG_MIB": 1}),
+    "bench.gateway": (
+        "--rounds 1 --batches 2 --streams 4",
+        {"LONE_RECORDS": 10, "SINGLE_JOBS": 20, "BACKLOG_MIB": 1},
+    ),
     "bench.groups": (
         "--without-kafka",
         {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000, "IDLE_GROUPS": 1, "IDLE_S": 0.1},

@@ -97,6 +97,7 @@ def proto() -> None:
 
 async def _serve(invocation: Invocation, options: GatewayOptions) -> None:
     import asyncio
+    import gc
     from contextlib import suppress
 
     from streamctl.contexts.target import find_target
@@ -104,6 +105,7 @@ async def _serve(invocation: Invocation, options: GatewayOptions) -> None:
 
     log_as_service()
     async with serving(find_target(invocation).bootstrap, options) as addresses:
+        gc.freeze()  # Otherwise each full collection visits all imported modules again.
         if invocation.is_data:
             emit(invocation, addresses._asdict())
         else:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Any, TypeVar
 
-from streamkeep import Client
+from streamkeep import Client, Delivery
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_common.topics import check_topic_name
 from streamkeep_services.gateway.callers import Caller
@@ -20,6 +20,8 @@ from streamkeep_services.gateway.relay import (
     NewRecords,
     PartlyStoredError,
     Share,
+    position_of,
+    send_lone,
     store,
 )
 from streamkeep_services.web.audit import Audit, Call
@@ -143,22 +145,34 @@ class Gateway:
         check_topic_name(topic)
         # The request, its records and their batches are three copies.
         size_bytes = 3 * size_bytes + _RECORD_BYTES * (len(records.values) + sum(map(len, records.headers)))
-        return await finish(self._store(caller, topic, records, formats, size_bytes))
+        began_s = self.clock.monotonic()
+        with self.request(caller, size_bytes):
+            await caller.producer.start()
+            is_plain = not (any(formats) or records.due_ms or records.due_after_ms)
+            if is_plain and (delivery := send_lone(caller.producer, topic, records)):
+                try:  # A task and columns would make a lone record a fifth more expensive.
+                    return await self._store_lone(delivery, began_s)
+                except asyncio.CancelledError:
+                    await asyncio.gather(self._store_lone(delivery, began_s), return_exceptions=True)
+                    raise
+            return await finish(self._store(caller, topic, records, formats, began_s))
+
+    async def _store_lone(self, delivery: Delivery, began_s: float) -> list[tuple[int, int]]:
+        return self._counted([await position_of(delivery)], began_s)
 
     async def _store(
-        self, caller: Caller, topic: str, records: NewRecords, formats: Formats, size_bytes: int
+        self, caller: Caller, topic: str, records: NewRecords, formats: Formats, began_s: float
     ) -> list[tuple[int, int]]:
-        began_s = self.clock.monotonic()
+        await formats.encode(topic, records)
+        if records.due_ms or records.due_after_ms:
+            await caller.due_times.write(topic, records)
         try:
-            with self.request(caller, size_bytes):
-                await formats.encode(topic, records)
-                if records.due_ms or records.due_after_ms:
-                    await caller.due_times.write(topic, records)
-                await caller.producer.start()
-                positions = await store(caller.client, caller.producer, topic, records)
+            return self._counted(await store(caller.client, caller.producer, topic, records), began_s)
         except PartlyStoredError as error:
             self.metrics.published.inc(error.outcomes.count("S"))
             raise
+
+    def _counted(self, positions: list[tuple[int, int]], began_s: float) -> list[tuple[int, int]]:
         self.metrics.published.inc(len(positions))
         self.metrics.publish_seconds.observe(self.clock.monotonic() - began_s)
         return positions

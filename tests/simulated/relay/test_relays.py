@@ -22,6 +22,8 @@ from streamkeep_services.gateway.relay import (
     PartlyStoredError,
     QueueRelay,
     TopicReader,
+    position_of,
+    send_lone,
     store,
 )
 from tests.simulated.queues.world import on_cluster
@@ -147,6 +149,22 @@ def test_a_record_without_an_answer_is_unknown_and_one_that_was_never_sent_is_no
             assert caught.value.outcomes == "UU"
             with pytest.raises(DeliveryTimeoutError):
                 await store(world.client, producer, "t", NewRecords([b"d"]))
+
+    on_cluster(story)
+
+
+def test_a_lone_record_has_the_same_outcomes():
+    async def story(world):
+        async with Producer(world.client, delivery_timeout_ms=30_000) as producer:
+            assert send_lone(producer, "unknown", NewRecords([b"a"])) is None
+            await store(world.client, producer, "t", NewRecords([b"a"]))
+            assert await position_of(send_lone(producer, "t", NewRecords([b"b"]))) == (0, 1)
+            world.cluster.brokers[1].cut_power()
+            with pytest.raises(PartlyStoredError) as caught:
+                await position_of(send_lone(producer, "t", NewRecords([b"c"])))
+            assert caught.value.outcomes == "U"
+            with pytest.raises(DeliveryTimeoutError):
+                await position_of(send_lone(producer, "t", NewRecords([b"d"])))
 
     on_cluster(story)
 

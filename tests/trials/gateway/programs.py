@@ -65,10 +65,10 @@ class Program:
 class Gateway(Program):
     """`streamctl gateway`, which keeps its addresses over restarts."""
 
-    def __init__(self, folder, name, bootstrap, *flags):
+    def __init__(self, folder, name, bootstrap, *flags, python=sys.executable):
         self.http, self.grpc = reserve_address(), reserve_address()
         addresses = ("--bootstrap", bootstrap, "--listen", self.http, "--grpc-listen", self.grpc)
-        super().__init__(folder, name, sys.executable, "-P", "-m", "streamctl", "gateway", *addresses, *flags)
+        super().__init__(folder, name, python, "-P", "-m", "streamctl", "gateway", *addresses, *flags)
 
     def wait_until_ready(self):
         wait_for(lambda: self.lines, f"{self.name} to listen", self)

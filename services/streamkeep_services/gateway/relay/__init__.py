@@ -10,7 +10,13 @@ from streamkeep_services.gateway.relay.due import DueTimeWriter
 from streamkeep_services.gateway.relay.groups import GroupRelay
 from streamkeep_services.gateway.relay.members import AckTimeoutError, Handout, Relay
 from streamkeep_services.gateway.relay.queues import QueueRelay
-from streamkeep_services.gateway.relay.sending import NewRecords, PartlyStoredError, store
+from streamkeep_services.gateway.relay.sending import (
+    NewRecords,
+    PartlyStoredError,
+    position_of,
+    send_lone,
+    store,
+)
 from streamkeep_services.gateway.relay.starts import Start
 from streamkeep_services.gateway.relay.topics import TopicReader
 
@@ -28,5 +34,7 @@ __all__ = [
     "Share",
     "Start",
     "TopicReader",
+    "position_of",
+    "send_lone",
     "store",
 ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import groupby
+from functools import partial
+from itertools import groupby, islice
 
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
@@ -69,7 +70,8 @@ class QueueRelay(Relay):
             BatchDecoder(BYTES, BYTES),
             max_unstarted_bytes=_UNSTARTED_BYTES,
         )
-        self._member.on_jobs_lost = self._on_jobs_lost
+        self._member.on_jobs_lost, self._member.gathers_outcomes = self._on_jobs_lost, True
+        self._capacity = 0
         self._budget, self._held = budget, Share(budget, "jobs")
         self._jobs: dict[int, tuple[AnyJob, int]] = {}
         """Each unacknowledged job, and its part of its handout's bytes."""
@@ -127,8 +129,22 @@ class QueueRelay(Relay):
         if self._member.started_count > len(self._jobs):  # Dead letters must not pile up.
             await self._member.flush(FLUSH_S)
             return []
-        jobs = await self._member.take(count, None)
-        return [self._hand_out(list(same)) for _, same in groupby(jobs, lambda job: state_of(job).lease.raw)]
+        self._ask()
+        if not await self._member.wait_for_jobs():
+            self._member.raise_failure()
+        jobs = list(islice(iter(partial(self._member.next_job, self._clock.monotonic()), None), count))
+        for job in jobs:  # It stays held, which is all that counts toward the capacity.
+            self._member.handler_ended(job)
+        handouts = [self._hand_out(list(it)) for _, it in groupby(jobs, lambda job: state_of(job).lease.raw)]
+        self._ask()
+        return handouts
+
+    def _ask(self) -> None:
+        """Ask for as many jobs as the client may have. A fast client's are prefetched, as in the SDK."""
+        capacity = len(self._jobs) + self._room()
+        if capacity != self._capacity and not self._is_stopped:
+            self._capacity = capacity
+            self._member.ask_for(capacity, prefetches=capacity == self._max_unacked)
 
     def _hand_out(self, jobs: list[AnyJob]) -> Handout:
         raws = list(map(raw_job, jobs))

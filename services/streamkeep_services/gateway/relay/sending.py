@@ -12,6 +12,7 @@ from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     BatchTooLargeError,
+    BufferFullError,
     InvalidTimestampError,
     MissingKeyError,
     StreamkeepError,
@@ -78,6 +79,27 @@ async def store(client: Client, producer: Producer, topic: str, records: NewReco
     if not outcomes.strip("N"):
         raise errors[0]
     raise PartlyStoredError(errors[0], outcomes.ljust(len(records.values), "N"))
+
+
+def send_lone(producer: Producer, topic: str, records: NewRecords) -> Delivery | None:
+    """Send a request with one plain record, or return None if that takes `store`, as when it must wait."""
+    if len(records.values) != 1 or records.headers or records.timestamps_ms or records.partitions:
+        return None
+    try:
+        return producer.send_nowait(topic, records.values[0], key=records.keys[0] if records.keys else None)
+    except BufferFullError:
+        return None
+
+
+async def position_of(delivery: Delivery) -> tuple[int, int]:
+    """Wait for the record of `send_lone`. Raises as `store` does."""
+    try:
+        stored = await delivery
+    except StreamkeepError as error:
+        if _outcome(delivery) == "N":
+            raise
+        raise PartlyStoredError(error, "U") from None
+    return stored.partition, stored.offset
 
 
 async def _check(client: Client, topic: str, records: NewRecords) -> None:

@@ -68,7 +68,7 @@ class TopicReader:
                 raise reader.failure
         if not is_answered:
             raise TimedOutError(f"no broker has answered for topic '{self._topic}'", advice="Try again.")
-        self._fetcher.order_turns(continues=cursor is not None)
+        self._fetcher.order_turns(continues=start.is_cursor or bool(start.offsets))
         if not self._is_page and start != Start("latest"):
             await self._find_ends()
 
