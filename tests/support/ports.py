@@ -17,6 +17,7 @@ HOST = "127.0.0.1"
 PORTS = range(2_000, 7_000)
 """Also below Streamkeep's default ports and the ports that `streamctl dev --port-base 0` picks."""
 BLOCK_SIZE = 25
+_REFUSED_BY_BROWSERS = {2049, 3659, 4045, 4190, 5060, 5061, 6000, 6566, *range(6665, 6670), 6679, 6697}
 
 
 def reserve_port() -> int:
@@ -51,7 +52,7 @@ def _unreserved_ports() -> Iterator[int]:
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        return _try_bind(probe, (HOST, port))
+        return port not in _REFUSED_BY_BROWSERS and _try_bind(probe, (HOST, port))
 
 
 def _try_bind(unbound: socket.socket, address: str | tuple[str, int]) -> bool:
