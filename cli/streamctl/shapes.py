@@ -558,7 +558,7 @@ SHAPES: Mapping[str, Shape] = {
             {
                 **dict.fromkeys(("queue", "topic"), "text"),
                 **dict.fromkeys(("backlog", "leased", "waiting", "acknowledged"), "number"),
-                **dict.fromkeys(("discarded", "expired", "superseded"), "number"),
+                **dict.fromkeys(("discarded", "expired", "superseded", "dead_lettered"), "number"),
             }
         ],
         "configs": [{"name": "text", "value": "text"}],

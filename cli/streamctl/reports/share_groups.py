@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.reports.problems import Problem
@@ -16,7 +16,16 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueuePartitionInfo
 
-_COUNTS = ("backlog", "leased", "waiting", "acknowledged", "discarded", "expired", "superseded")
+_COUNTS = (
+    "backlog",
+    "leased",
+    "waiting",
+    "acknowledged",
+    "discarded",
+    "expired",
+    "superseded",
+    "dead_lettered",
+)
 
 
 async def queues_of(cluster: Cluster, group: str) -> list[QueueInfo]:
@@ -43,9 +52,11 @@ def queue_fields(info: QueueInfo) -> dict[str, Cell]:
     return {"queue": info.queue, "topic": info.definition.topic, **{it: getattr(info, it) for it in _COUNTS}}
 
 
-def queues_table(queues: Iterable[QueueInfo]) -> Table:
-    columns = ("QUEUE", "TOPIC", *map(str.upper, _COUNTS))
-    return Table(columns, [tuple(queue_fields(each).values()) for each in queues], optional=["TOPIC"])
+def queues_table(queues: Sequence[QueueInfo]) -> Table:
+    counts = _COUNTS if any(each.dead_lettered for each in queues) else _COUNTS[:-1]
+    columns = ("QUEUE", "TOPIC", *(each.upper().replace("_", "-") for each in counts))
+    rows = [tuple(queue_fields(each).values())[: len(columns)] for each in queues]
+    return Table(columns, rows, optional=["TOPIC"])
 
 
 def queue_problems(queues: Iterable[QueueInfo], now_ms: int) -> Iterator[Problem]:
