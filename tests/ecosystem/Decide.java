@@ -12,7 +12,7 @@ import org.apache.kafka.common.requests.RequestContext;
 import org.apache.kafka.common.resource.PatternType;
 import org.apache.kafka.common.resource.ResourcePattern;
 import org.apache.kafka.common.resource.ResourceType;
-import org.apache.kafka.common.utils.SecurityUtils;
+import org.apache.kafka.common.security.auth.KafkaPrincipal;
 import org.apache.kafka.metadata.authorizer.StandardAcl;
 import org.apache.kafka.metadata.authorizer.StandardAuthorizer;
 import org.apache.kafka.server.authorizer.Action;
@@ -44,7 +44,8 @@ public class Decide {
     }
 
     static Object ask(StandardAuthorizer authorizer, StandardAcl attempt) throws Exception {
-        var principal = SecurityUtils.parseKafkaPrincipal(attempt.principal());
+        String[] name = attempt.principal().split(":", 2);
+        var principal = new KafkaPrincipal(name[0], name[1]);
         var host = InetAddress.getByName(attempt.host());
         var context = new RequestContext(null, "", host, principal, null, null, null, false);
         var resource = new ResourcePattern(attempt.resourceType(), attempt.resourceName(), PatternType.LITERAL);
