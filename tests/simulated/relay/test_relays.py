@@ -282,20 +282,25 @@ def test_only_in_a_group_does_a_records_time_begin_when_it_is_the_oldest(kind):
 @pytest.mark.parametrize("busy", range(4))
 def test_a_busy_member_keeps_only_the_partitions_whose_records_it_holds(busy):
     async def story(world):
-        first, second = (
-            GroupRelay(world.client, MemoryBudget(MIB), ["t"], group="g", max_unacked=1) for _ in range(2)
+        first, *others = (
+            GroupRelay(world.client, MemoryBudget(MIB), ["t"], group="g", max_unacked=1) for _ in range(4)
         )
         await world.send([b""], partition=busy)
         await first.join()
-        await first.take()
-        taking = asyncio.create_task(first.take())
+        (held,) = await first.take()
+        tasks, seen = [asyncio.create_task(each) for each in (first.take(), first.watch())], []
+        for each in others:  # Every one is another rebalance.
+            await each.join()
+            tasks += map(asyncio.create_task, (consume(each, random.Random(1), seen), each.watch()))
+            await asyncio.sleep(3)
         for partition in range(4):
             await world.send([b""], partition=partition)
-        await second.join()
-        async with asyncio.timeout(10):
-            (handout,) = await second.take()
-        assert handout.batch.partition != busy
-        await cancel_and_wait(taking)
-        await asyncio.gather(first.close(), second.close())
+        await world.until(lambda: len(seen) >= 2)
+        assert busy not in dict(seen)
+        first.ack(held.ack_ids)
+        await world.until(lambda: len(seen) == 3)
+        assert (busy, 0) not in seen
+        await cancel_and_wait(*tasks)
+        await asyncio.gather(*(each.close() for each in (first, *others)))
 
     on_cluster(story, partitions=4)

@@ -43,6 +43,9 @@ func note(event string, value []byte) {
 func Printf(_ string, value []byte) (int, error) {
 	n := count.Add(1)
 	note("began", value)
+	if n == 3 {
+		note("troubled", value)
+	}
 	switch handler := os.Getenv("HANDLER"); {
 	case handler == "throws" && n == 3:
 		note("failed", value)

@@ -8,6 +8,7 @@ let count = 0;
 console.log = async text => {
   const value = text.split(' ')[1], number = ++count;
   note('began', value);
+  if (number === 3) note('troubled', value);
   if (HANDLER === 'throws' && (number === 3 || number === 6)) {
     note('failed', value);
     throw number === 3 ? new Error('a bug') : Object.assign(new Error('14 UNAVAILABLE'), { code: 14, metadata: {} });

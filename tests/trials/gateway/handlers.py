@@ -11,6 +11,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import product
+from threading import Event
 from typing import NamedTuple
 
 from streamkeep.blocking import Admin, Producer
@@ -50,9 +51,14 @@ def judge(site, languages, size):
             usual = stack.enter_context(production.direct_gateway(site, "usual"))
             cases += [Case(*shared, *each, "blocks", patient) for each in product(languages, WINDOWS)]
             cases.append(Case(*shared, "node", "work", "blocks", usual))
+        for each in cases:
+            admin.create_topic(each.name, partitions=PARTITIONS)
+        outcomes = {}
         with ThreadPoolExecutor(len(cases)) as threads:
-            outcomes = {each.name: threads.submit(each.run) for each in cases}
-    for name, outcome in outcomes.items():
+            for each in sorted(cases, key=lambda case: "-blocks" not in case.name):
+                outcomes[each.name] = threads.submit(each.run)
+                each.has_begun.wait()  # Starting all programs together would overload a small machine.
+    for name, outcome in sorted(outcomes.items()):
         print(
             f"  {name:<27} {f'FAILED: {outcome.exception()!r}' if outcome.exception() else outcome.result()}"
         )
@@ -103,19 +109,26 @@ class Case:
         self.name = "-".join([*choice[:3], *(each.name for each in choice[3:])])
         self._folder, self._group = site.folder / self.name, f"{self.name}-members"
         self._is_cut_off = self.name.endswith("-usual")
-        self._sent, self._members = [], []
+        self._sent, self._members, self.has_begun = [], [], Event()
 
     def run(self):
         """Return a line about the outcome."""
+        try:
+            return self._run()
+        finally:
+            self.has_begun.set()
+
+    def _run(self):
         self._folder.mkdir()
         (self._folder / "events").touch()
         if self._gateway:
             self._gateway.wait_until_ready()
-        self._admin.create_topic(self.name, partitions=PARTITIONS)
         self._publish(3 if (self._example, self._handler) == ("read", "slow") else 6)
         with ExitStack() as stack:
             first = self._start(stack, "first", self._handler)
-            self._wait(lambda: len(self._values("began", "first")) >= 3, "the trouble")
+            self._wait(lambda: self._values("began"), "the first record")
+            self.has_begun.set()
+            self._wait(lambda: self._values("troubled", "first"), "the trouble")
             began_s, waited = time.perf_counter(), ""
             if self._handler.startswith("SIG"):
                 self._interrupt(first)

@@ -10,7 +10,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -45,6 +45,8 @@ class Holdings:
         """The first offset, in each partition, of the records that the program is processing."""
         self.claimed: set[TopicPartition] = set()
         """Partitions whose offsets an open transaction is going to commit."""
+        self.retained: set[TopicPartition] = set()
+        """Revoked partitions whose records the application still has, although its hook has returned."""
         self.hooked = frozenset(hooked)
         self._owned: dict[TopicPartition, None] = {}
         self._leaving: dict[TopicPartition, None] = {}
@@ -151,11 +153,6 @@ class Holdings:
             self._settle()
         return notice
 
-    def narrow_notice(self, finished: Collection[TopicPartition]) -> None:
-        """Record that the running rebalance hook has finished with some of its partitions."""
-        if (notice := self._current_notice) is not None:
-            self._current_notice = Notice(notice.kind, [it for it in notice.partitions if it not in finished])
-
     def end_notice(self) -> None:
         """Record that the application's rebalance hook for the current assignment change has returned."""
         self._current_notice = None
@@ -187,6 +184,7 @@ class Holdings:
             if each not in self._known
             and each not in self.in_progress
             and each not in self.claimed
+            and each not in self.retained
             and not self._is_in_notice(each)
         ]
 

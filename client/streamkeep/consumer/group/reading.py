@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -194,10 +194,11 @@ class GroupReading:
         """
         return bool(self._starting) or not self._session.membership.epoch
 
-    def release_early(self, partitions: Collection[TopicPartition]) -> None:
-        """Release revoked partitions while their rebalance hook still waits for others."""
-        self._holdings.narrow_notice(partitions)
-        self._release_and_gain()
+    def retain(self, partitions: Iterable[TopicPartition]) -> None:
+        """Keep these revoked partitions beyond their rebalance hook, and release those of the last call."""
+        self._holdings.retained = set(partitions)
+        if self._holdings.releasable():
+            self._release_and_gain()
 
     def end_notice(self) -> None:
         """Continue the rebalance, now that the application's rebalance hook has returned."""

@@ -10,7 +10,6 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.group.reading import GroupReading
 from streamkeep.consumer.options import MAX_PROCESSING_MS, GroupStart, Reset
 from streamkeep.consumer.partition_reader import UNKNOWN
-from streamkeep.groups.membership import Membership
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnavailableError, UnknownMemberError
@@ -22,7 +21,6 @@ from streamkeep_services.gateway.relay.members import Handout, Pending, Relay
 _POLL = RetryPolicy(first_wait_ms=5, max_wait_ms=200)
 _OTHERS_S = 3.0
 """How long other members get to store their start offsets. Those that start at "earliest" never do."""
-_REBALANCE_CHECK_S = 1.0
 
 
 class GroupRelay(Relay):
@@ -53,6 +51,7 @@ class GroupRelay(Relay):
         self._fetcher = BudgetFetcher(client, budget, reset)
         self._consumer.member.fetch_with(self._fetcher)
         self._committing = asyncio.Lock()
+        self._revoked: set[TopicPartition] = set()
         self._last_commit: dict[TopicPartition, CommittedOffset] = {}
 
     async def join(self) -> None:
@@ -80,8 +79,8 @@ class GroupRelay(Relay):
         await self._consumer.end_offsets(missing)  # No owner can begin while a leader is away.
         backoff, until_s = Backoff(_POLL, self._client.rng), self._clock.monotonic() + _OTHERS_S
         while missing := await self._without_offset(missing):
-            self._raise_failure()
-            membership = await self._rebalance()
+            await self._maintain()
+            membership = self._reading.membership
             are_others = membership.epoch and membership.topic_ids.keys().isdisjoint(missing)
             if are_others and self._clock.monotonic() > until_s:
                 return
@@ -99,8 +98,8 @@ class GroupRelay(Relay):
         """A partition reports its end only once its position is valid."""
         backoff = Backoff(_POLL, self._client.rng)
         while True:
-            self._raise_failure()
-            membership, readers = await self._rebalance(), self._fetcher.readers
+            await self._maintain()
+            membership, readers = self._reading.membership, self._fetcher.readers
             owned = membership.topic_ids
             if membership.epoch and all(it in readers and readers[it].end_offset != UNKNOWN for it in owned):
                 return await self.flush()
@@ -117,7 +116,7 @@ class GroupRelay(Relay):
             if commits.loss is not None:
                 raise commits.loss
             firsts = {pending.partition: ack_id for ack_id, pending in reversed(self._unacked.items())}
-            offsets = commits.positions()
+            offsets, finished = commits.positions(), self._revoked.difference(firsts)
             for partition, ack_id in firsts.items():
                 pending = self._unacked[ack_id]
                 epoch = pending.leader_epoch if ack_id > pending.first_id else 0
@@ -125,6 +124,9 @@ class GroupRelay(Relay):
             if offsets and offsets != self._last_commit:
                 await self._consumer.commit(offsets)
             self._last_commit = offsets
+            if finished:  # One may have been assigned again during the commit.
+                self._revoked -= finished.difference(each.partition for each in self._unacked.values())
+                self._reading.retain(self._revoked)
 
     async def close(self, *, is_lost: bool = False) -> None:  # noqa: ARG002
         await self._consumer.member.close()
@@ -134,49 +136,26 @@ class GroupRelay(Relay):
         return [Handout(batch, self._number(batch)) for batch in await self._consumer.next_batches()]
 
     async def _maintain(self) -> None:
+        # Run the rebalance hooks, because `take` does not while the client's window is full.
+        await self._reading.admit(self._consumer.member.run_hook, deadline_s=0.0)
         await self.flush()
-        self._raise_failure()  # Busy partitions would keep `take` from raising it.
-
-    def _raise_failure(self) -> None:
-        for reader in self._fetcher.readers.values():
+        for reader in self._fetcher.readers.values():  # Busy partitions would keep `take` from raising this.
             if reader.failure is not None and not reader.buffered_bytes:
                 raise reader.failure
 
     def _began_s(self, oldest: Pending) -> float:
         return max(oldest.since_s, self._oldest_since_s)
 
-    async def _until_room(self) -> None:
-        """Give up revoked partitions meanwhile, or a client that is busy with others would keep them."""
-        while not self._has_room():
-            try:
-                async with asyncio.timeout(_REBALANCE_CHECK_S):
-                    await self._until(self._has_room)
-            except TimeoutError:
-                if not self._is_stopped:
-                    await self._rebalance()
-
-    async def _rebalance(self) -> Membership:
-        """Run the hooks that are due, as a read would."""
-        await self._reading.admit(self._consumer.member.run_hook)
-        return self._reading.membership
-
     @property
     def _reading(self) -> GroupReading:
         assert self._consumer.member.group is not None, "the member has subscribed"
         return self._consumer.member.group
 
-    async def _on_revoked(self, partitions: list[TopicPartition]) -> None:
-        """Release each partition as soon as its own records are acknowledged."""
-        leaving = set(partitions)
-
-        def finished() -> set[TopicPartition]:
-            return leaving.difference(each.partition for each in self._unacked.values())
-
-        while leaving:
-            await self._until(lambda: bool(finished()))
-            leaving.difference_update(released := finished())
-            await self.flush()
-            self._reading.release_early(released)
+    def _on_revoked(self, partitions: list[TopicPartition]) -> None:
+        """Leave the release to `flush`. Waiting here for one record would hold up all other partitions."""
+        self._revoked.update(partitions)
+        self._reading.retain(self._revoked)
+        self._has_acks.set()
 
     def _on_lost(self, _partitions: list[TopicPartition]) -> None:
         raise UnknownMemberError("the member has lost its partitions")

@@ -84,7 +84,7 @@ class Relay(ABC):
     async def take(self) -> list[Handout]:
         """Wait until the client may have more records, and there are some. After `stop`, wait forever."""
         while True:
-            await self._until_room()
+            await self._until(lambda: not self._is_stopped and self._room() > 0)
             if handouts := await self._take(min(self._room(), _MAX_TAKEN)):
                 return handouts
 
@@ -139,12 +139,6 @@ class Relay(ABC):
 
     def _room(self) -> int:
         return self._max_unacked - len(self._unacked)
-
-    def _has_room(self) -> bool:
-        return not self._is_stopped and self._room() > 0
-
-    async def _until_room(self) -> None:
-        await self._until(self._has_room)
 
     def _number(self, batch: ConsumedBatch) -> range:
         """Give ids to the records, which are unacknowledged from now on."""

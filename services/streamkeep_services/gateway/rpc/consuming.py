@@ -83,7 +83,6 @@ class _Session:
             _logger.info(_DISCONNECTED, *facts)
 
     async def _leave(self, *, is_lost: bool) -> None:
-        """Commit before cancelling the tasks, because that lets a waiting rebalance take the partitions."""
         self._relay.stop()
         try:
             async with asyncio.timeout(_LAST_FLUSH_S):
