@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from functools import cache
+from functools import cached_property, partial
 from importlib import import_module
+from inspect import iscoroutinefunction
 from traceback import format_exception
 from typing import Any
 
 import django
+from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.conf import settings
 from django.core.cache import caches
@@ -25,22 +28,29 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from streamkeep.blocking import Job, Postpone, Reject
+from streamkeep.blocking import Job, Postpone, Reject, Retry
 from streamkeep_django.backend import TaskBackend
 from streamkeep_django.calls import Call
 
+POLL_S = 0.05
+"""How often a running coroutine's job is checked."""
 
-@cache
-def load_tasks() -> dict[str, Task]:
-    """Import each application's `tasks` module and the URLconf, and return all tasks that exist then.
 
-    Only these can run, because importing what a record names would run code of the sender's choice.
-    """
+def load_modules() -> None:
+    """Import each application's `tasks` module, and the URLconf."""
     if not apps.ready:  # A child process starts without Django.
         django.setup()
     autodiscover_modules("tasks")
     if urlconf := getattr(settings, "ROOT_URLCONF", None):
         import_module(urlconf)
+
+
+def load_tasks() -> dict[str, Task]:
+    """Return the tasks that exist after `load_modules`, by their dotted paths.
+
+    Only these can run, because importing what a record names would run code of the sender's choice.
+    """
+    load_modules()
     namespaces = [getattr(module, "__dict__", {}) for module in list(sys.modules.values())]
     # `isinstance` would evaluate lazy objects.
     found = [each for names in namespaces for each in list(names.values()) if issubclass(type(each), Task)]
@@ -59,22 +69,29 @@ def like_a_request(_job: Job) -> Iterator[None]:
         caches.close_all()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class TaskHandler:
     """The handler for the jobs of one of Django's queue names. A task that raises is retried."""
 
     queue_name: str = "default"
     backend: str = "default"
 
+    @cached_property
+    def _tasks(self) -> dict[str, Task]:
+        """Found before this handler runs its first task, in the process that runs it."""
+        return load_tasks()
+
     def __call__(self, job: Job) -> object:
         backend = task_backends[self.backend]
         result = self._started(backend, job)
         task, sender = result.task, type(backend)
         context = [TaskContext(task_result=result)] if task.takes_context else []
+        call = partial(task.func, *context, *result.args, **result.kwargs)
         task_started.send(sender, task_result=result)
         try:
-            value = task.call(*context, *result.args, **result.kwargs)
+            value = async_to_sync(_until_lost)(job, call) if iscoroutinefunction(task.func) else call()
         except BaseException as error:
+            error.add_note(f"in the task {task.module_path} with the id {result.id[:100]}")
             task_finished.send(sender, task_result=_failed(result, error))
             raise
         task_finished.send(sender, task_result=_succeeded(result, value))
@@ -85,7 +102,7 @@ class TaskHandler:
             call = Call.decode(job.value or b"")
         except ValueError as error:
             raise Reject(f"the record is not a call of a task: {error}") from None
-        if (task := load_tasks().get(call.task)) is None:
+        if (task := self._tasks.get(call.task)) is None:
             # It is retried, because a deployment may have reached the sender before this worker.
             raise LookupError(
                 f"this worker has no task {call.task[:200]!r}; it loads those that an application's tasks.py "
@@ -104,6 +121,25 @@ class TaskHandler:
         )
 
 
+async def _until_lost(job: Job, call: Callable[[], Awaitable[object]]) -> object:
+    """Await the call, and cancel it if its job is lost or out of time, which a thread can only poll for."""
+    loop, running = asyncio.get_running_loop(), asyncio.current_task()
+    assert running is not None
+
+    def check() -> None:
+        nonlocal timer
+        if job.is_lost:
+            running.cancel()
+        else:
+            timer = loop.call_later(POLL_S, check)
+
+    timer = loop.call_later(POLL_S, check)
+    try:
+        return await call()
+    finally:
+        timer.cancel()
+
+
 def _succeeded(result: TaskResult, value: Any) -> TaskResult:
     result = replace(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
     object.__setattr__(result, "_return_value", value)  # Django's own backends have no other way either.
@@ -111,7 +147,7 @@ def _succeeded(result: TaskResult, value: Any) -> TaskResult:
 
 
 def _failed(result: TaskResult, error: BaseException) -> TaskResult:
-    if isinstance(error, Postpone):
+    if isinstance(error, Postpone | Retry):  # Django would report FAILED to the ADMINS.
         return replace(result, status=TaskResultStatus.READY)
     path = f"{type(error).__module__}.{type(error).__qualname__}"
     errors = [TaskError(exception_class_path=path, traceback="".join(format_exception(error)))]

@@ -1,5 +1,6 @@
 """A test that runs the shop's tasks on Django's test database."""
 
+from django.conf import settings
 from django.test import TestCase
 
 from streamkeep.testing import Cluster
@@ -10,14 +11,11 @@ class BillingTest(TestCase):
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster())
         self.cluster.create_topic("tasks.default")
-        backend = {
-            "BACKEND": "streamkeep_django.TaskBackend",
-            "OPTIONS": {"bootstrap": self.cluster.bootstrap},
-        }
+        backend = settings.TASKS["default"] | {"OPTIONS": {"bootstrap": self.cluster.bootstrap}}
         self.enterContext(self.settings(TASKS={"default": backend}))
 
     def test_an_order_is_billed(self) -> None:
         with self.captureOnCommitCallbacks(execute=True):
             order = self.client.post("/orders/250").json()["order"]
-        self.cluster.run_jobs("tasks.default", TaskHandler(), queue="tasks.default")
+        self.cluster.run_jobs("tasks.default", TaskHandler("default"), queue="tasks.default")
         assert self.client.get("/invoices").json() == {str(order): 250}

@@ -107,6 +107,33 @@ def test_a_task_that_raises_is_retried_under_its_id_and_then_becomes_a_dead_lett
     assert sorted(tuple(each[1:]) for each in project.take_events("attempt")) == sorted(attempts)
     (letter,) = project.letters()
     assert b'raise ValueError("not yet")' in letter["error.traceback"]
+    assert f"task_project.tasks.succeed_at with the id {unlucky}".encode() in letter["error.traceback"]
+
+
+def test_a_coroutine_is_cancelled_at_its_limit_and_a_requested_retry_is_not_reported_as_failed(project):
+    project.settings["OPTIONS"]["worker"] |= {"max_processing_ms": 1_000, "max_failures": 2}
+    project.run("hang.enqueue(); ask_again.enqueue()")
+    project.work()
+    events = project.take_events("cancelled", "task_finished")
+    assert ["cancelled"] in events
+    assert {each[2] for each in events if "ask_again" in each} == {"READY"}
+    assert sorted(each["error.type"] for each in project.letters()) == [b"Retry", b"TimeoutError"]
+
+
+def test_a_task_that_one_test_has_patched_is_known_to_the_next(project):
+    program = """
+from unittest import mock
+from streamkeep_django.worker import TaskHandler
+value = b'{"id": "1", "task": "task_project.tasks.%s", "args": [], "kwargs": {}}'
+job = lambda name: mock.Mock(value=value % name, timestamp_ms=0, delivery_count=1)
+with mock.patch("task_project.tasks.echo"):
+    try:
+        TaskHandler()(job(b"echo"))
+    except LookupError:
+        print("patched")
+print(TaskHandler()(job(b"echo")))
+"""
+    assert project.run(program).split("\n") == ["patched", "[(), {}]", ""]
 
 
 @pytest.mark.parametrize("use_tz", [True, False])

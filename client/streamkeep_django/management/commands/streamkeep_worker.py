@@ -11,47 +11,35 @@ from django.tasks import task_backends
 
 from streamkeep import StreamkeepError
 from streamkeep_django.backend import TaskBackend
-from streamkeep_django.worker import TaskHandler, like_a_request, load_tasks
+from streamkeep_django.worker import TaskHandler, like_a_request, load_modules, load_tasks
 
-_LEVELS = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEBUG)
-"""By the value of --verbosity."""
+_LEVEL_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEBUG)
 
 
 class Command(BaseCommand):
     help = "Run the tasks of one queue, until SIGTERM or Ctrl-C. Running tasks then have 25 s to finish."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument(
-            "--queue", default="default", help="Django's name of the queue (default: default)"
-        )
+        parser.add_argument("--queue", default="default", help="one of the backend's QUEUES")
         parser.add_argument("--backend", default="default", help="the key in TASKS (default: default)")
         slots = parser.add_mutually_exclusive_group()
-        slots.add_argument(
-            "--concurrency", type=int, default=1, help="run this many tasks at once, in threads"
-        )
+        slots.add_argument("--concurrency", type=int, default=1, help="run tasks in this many threads")
         slots.add_argument("--processes", type=int, help="run CPU-bound tasks in this many child processes")
         parser.add_argument("--max-jobs-per-process", type=int, help="replace a child after this many tasks")
-        parser.add_argument(
-            "--until-empty",
-            action="store_const",
-            const="empty",
-            dest="until",
-            help="exit once no task is unread, running or waiting",
-        )
+        parser.add_argument("--until-empty", action="store_true", help="exit once no task is unfinished")
 
     def handle(self, *_: object, queue: str, backend: str, verbosity: int, **options: Any) -> None:
         chosen = _backend(backend, queue)
-        _show_log(_LEVELS[verbosity])
+        _show_log(_LEVEL_BY_VERBOSITY[verbosity])
         tasks = load_tasks()
         if verbosity:
             self.stderr.write(f"Tasks: {', '.join(sorted(tasks)) or 'none'}", style_func=str)
-        limits = {
-            name: options[name] for name in ("concurrency", "processes", "max_jobs_per_process", "until")
-        }
+        limits = {name: options[name] for name in ("concurrency", "processes", "max_jobs_per_process")}
+        limits["until"] = "empty" if options["until_empty"] else None
         try:
             with chosen.consumer(queue) as worker:
                 worker.run(
-                    TaskHandler(queue, backend), initializer=load_tasks, around=like_a_request, **limits
+                    TaskHandler(queue, backend), initializer=load_modules, around=like_a_request, **limits
                 )
         except (StreamkeepError, ValueError) as error:
             raise CommandError(error) from error

@@ -7,7 +7,7 @@ from pathlib import Path
 from django.tasks import signals, task
 from django.utils import timezone
 
-from streamkeep.blocking import Reject
+from streamkeep.blocking import Reject, Retry
 
 
 def note(*event):
@@ -48,6 +48,19 @@ def succeed_at(context, attempt):
     note("attempt", context.task_result.id, context.attempt)
     if context.attempt < attempt:
         raise ValueError("not yet")
+
+
+@task
+def ask_again():
+    raise Retry
+
+
+@task
+async def hang():
+    try:
+        await asyncio.Event().wait()
+    finally:
+        note("cancelled")
 
 
 @task(queue_name="mail")
