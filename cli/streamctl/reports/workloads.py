@@ -113,6 +113,8 @@ def of_queue(info: QueueInfo) -> Iterator[Problem]:
     if info.dead:
         letters = counted(info.dead, "dead letter")
         yield Notice("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
+    if info.is_at_limit:
+        yield Notice("queue", info.queue, "too many jobs are unfinished, so it reads no new ones")
     if info.problems:
         yield Lasting("queue", info.queue, info.problems[0])
 

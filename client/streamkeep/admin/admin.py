@@ -899,7 +899,7 @@ class ClusterAdmin:
         dead_letters: str | None = None,
     ) -> None:
         """Give a queue the definition of a `QueueConsumer` with these arguments, so one that is left out gets
-        its default. No job is repeated or skipped. A new order or delay applies to the jobs in the backlog.
+        its default. No job is repeated or skipped. Jobs that are already waiting get no order.
 
         Raises GroupNotEmptyError if the queue has workers, or dead letters in a topic that it would leave.
         """

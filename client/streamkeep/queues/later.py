@@ -22,13 +22,17 @@ def not_due(raw: ConsumedBatch[bytes, bytes], now_ms: int) -> dict[int, int | Re
                 check_distance(due_ms - now_ms, tolerance_ms=CLOCK_TOLERANCE_MS)
                 found[index] = due_ms
         except ValueError as error:
-            found[index] = Reject(str(error))
+            found[index] = _refused(str(error))
     return found
 
 
 def verdict_on(job: AnyJob, due_ms: int, retention: Retention, now_ms: int) -> Postpone | Reject:
     """Return what becomes of a job that has arrived before its due time."""
     if not retention.outlives(age_ms := due_ms - job.timestamp_ms):
-        return Reject(retention.refusal(job.topic, age_ms))
+        return _refused(retention.refusal(job.topic, age_ms))
     delay_ms = -(-due_ms // DUE_STEP_MS) * DUE_STEP_MS - now_ms
     return Postpone(after_ms=min(max(delay_ms, 1), MAX_DELAY_MS if retention.is_known else RECHECK_MS))
+
+
+def _refused(reason: str) -> Reject:
+    return Reject(f"{reason}. To run the job later, send it again, because a redrive runs it at once")

@@ -20,7 +20,7 @@ from streamkeep._topics.dead_letters import (
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.queues.copies import RawJob
-from streamkeep.queues.jobs import AnyJob, raw_job
+from streamkeep.queues.jobs import AnyJob, Reject, Retry, raw_job
 from streamkeep.queues.tracebacks import traceback_of
 from streamkeep_common.errors import (
     BatchTooLargeError,
@@ -172,6 +172,8 @@ def error_message(error: BaseException) -> str:
     if isinstance(error, RecordDecodeError):
         return error.message  # Omit the error's advice, which applies only to a `Consumer`.
     try:
+        if isinstance(error, Retry | Reject) and (cause := error.__cause__) is not None and not str(error):
+            return f"{type(cause).__name__}: {cause}"
         return str(error)
     except Exception as failure:
         return f"<str() raised {type(failure).__name__}>"

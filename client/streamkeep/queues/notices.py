@@ -37,7 +37,7 @@ class Notices:
         self, client: Client, queue: str, definition: QueueDefinition, retentions: Retentions
     ) -> None:
         self._client, self._queue, self._definition, self._retentions = client, queue, definition, retentions
-        self._warned_s = {"timestamp": -inf, "delay": -inf}
+        self._warned_s = {"timestamp": -inf, "delay": -inf, "limit": -inf}
         self._unchecked: dict[str, tuple[int, str]] = {}
         """For each topic, the greatest age at which a delayed job comes again, and which job that is."""
         self._checking: asyncio.Task[None] | None = None
@@ -70,7 +70,7 @@ class Notices:
         if info.is_paused:
             problems.append("it is paused until `streamctl queue resume`")
         if info.is_at_limit:
-            problems.append("too many jobs are waiting, so it reads no new ones until some finish")
+            self.at_limit()
         if problems:
             _logger.warning("queue '%s': %s", self._queue, "; ".join(problems))
 
@@ -105,6 +105,14 @@ class Notices:
         return None
 
     # --- about jobs ---
+
+    def at_limit(self) -> None:
+        if self._may_warn("limit"):
+            _logger.warning(
+                "queue '%s' has too many unfinished jobs, so it reads no new ones until some finish, even if "
+                "they are due now; give jobs that are due much later a topic of their own",
+                self._queue,
+            )
 
     def check_timestamps(self, raw: ConsumedBatch[bytes, bytes]) -> None:
         """Warn if jobs are about to run although their timestamps are far in the future."""

@@ -1,7 +1,7 @@
 """Runs the waiting jobs of a queue in a test's own thread, without waiting for their time.
 
-A real worker takes and settles them, in rounds. Before each, the queue's state is restored without its due
-times, as a switchover would restore it, so the brokers need no special mode for tests.
+A real worker takes and settles them, in rounds. If the broker delays some, the queue's state is restored
+without its due times, as a switchover would restore it, so the brokers need no special mode for tests.
 """
 
 from __future__ import annotations
@@ -21,11 +21,13 @@ from streamkeep.backup.tiers import take_point
 from streamkeep.blocking.portal import PORTAL
 from streamkeep.blocking.queue_consumer import Job as BlockingJob
 from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES
-from streamkeep.producer.due import due_of
+from streamkeep.producer.due import Retention, due_of
+from streamkeep.producer.retentions import Retentions
 from streamkeep.queues.consumer import QueueConsumer
 from streamkeep.queues.handlers import check_handler
 from streamkeep.queues.hooks import Around, surrounded
 from streamkeep.queues.jobs import AnyJob, Job, Postpone, Reject, Retry, state_of
+from streamkeep.queues.later import verdict_on
 from streamkeep.queues.member import QueueMember
 from streamkeep.queues.options import MAX_CONCURRENCY
 from streamkeep.queues.results import UnusableResult, complete, deciding_error
@@ -58,6 +60,9 @@ class WaitingJobs:
         self._consumer: QueueConsumer[Any, Any] | None = None
         self._topic_id = b""
         self._ends: dict[int, int] = {}
+        self._retentions = Retentions(self._client)
+        self._held: dict[Place, AnyJob] = {}
+        """The jobs that the current consumer has received."""
         self._taken: set[Place] = set()
         self._thread = HandlerThread()
 
@@ -65,17 +70,30 @@ class WaitingJobs:
         """Return the jobs that can run now, in the order in which they are due. Empty once all have run."""
         try:
             async with asyncio.timeout(self._timeout_s):
+                consumer = self._consumer or await self._rejoin()
                 while True:
-                    held, has_later = await self._gather(await self._rejoin())
-                    if not has_later:
-                        break
+                    while await self._gather(consumer):
+                        consumer = await self._rejoin()
+                    jobs = sorted((job for at, job in self._held.items() if self._is_wanted(at)), key=_order)
+                    self._taken.update(self._held)
+                    runnable = await self._without_refused(consumer._member, jobs)
+                    if runnable or not jobs:
+                        return runnable
         except TimeoutError:
             raise TimeoutError(
                 f"queue '{self._queue}' has not handed out its jobs within {self._timeout_s:g} s"
             ) from None
-        jobs = sorted((job for place, job in held.items() if self._is_wanted(place)), key=_order)
-        self._taken.update(held)
-        return jobs
+
+    async def _without_refused(self, member: QueueMember, jobs: list[AnyJob]) -> list[AnyJob]:
+        """Make dead letters of the jobs that are due beyond retention, and return the others."""
+        now_ms = self._client.clock.now_ms()
+        for job in jobs:
+            if (due_ms := _order(job)[0]) > now_ms and job.topic == self._topic:
+                outlives = partial(Retention.outlives, age_ms=due_ms - job.timestamp_ms)
+                retention = await self._retentions.confirmed(self._topic, outlives)
+                if isinstance(verdict := verdict_on(job, due_ms, retention, now_ms), Reject):
+                    member.fail(job, verdict)
+        return [job for job in jobs if state_of(job).status == "leased"]
 
     async def settle(self, job: AnyJob, result: object, error: Exception | None) -> None:
         """Give a job the outcome of its handler. Raises the handler's error, unless it is an instruction."""
@@ -108,6 +126,7 @@ class WaitingJobs:
 
     async def _rejoin(self) -> QueueConsumer[Any, Any]:
         await self._leave()
+        self._held = {}
         consumer: QueueConsumer[Any, Any]
         consumer = self._consumer = QueueConsumer(
             self._client, self._topic, queue=self._queue, **self._options
@@ -144,9 +163,9 @@ class WaitingJobs:
             restore = RestoreQueue(queue=queue, state=state, dead_letters_id=state.dead_letters_id)
             await alter_queue(self._client, AlterQueueRequest(queue=self._queue, restore=restore))
 
-    async def _gather(self, consumer: QueueConsumer[Any, Any]) -> tuple[dict[Place, AnyJob], bool]:
-        """Take all jobs that the broker hands out. Also returns whether it delays any that are wanted."""
-        held: dict[Place, AnyJob] = {}
+    async def _gather(self, consumer: QueueConsumer[Any, Any]) -> bool:
+        """Take all jobs that the broker hands out. Returns whether it delays any that are wanted."""
+        held = self._held
 
         async def take() -> None:
             while True:
@@ -155,13 +174,14 @@ class WaitingJobs:
 
         taking = start_task(take())
         try:
+            await consumer._member.flush(self._timeout_s)  # The last round's outcomes free their keys.
             while not taking.done():
                 state, now_ms = (await self._point()).queue_state, self._client.clock.now_ms()
                 times_ms = [at for each, at in _waiting(state) if self._is_wanted(each) and each not in held]
                 if self._has_read_all(state) and min(times_ms, default=now_ms + 1) > now_ms:
-                    return held, bool(times_ms)
-                if len(held) >= MAX_HELD:
-                    return held, False
+                    return bool(times_ms)
+                if consumer._member.started_count >= MAX_HELD:
+                    return False
                 await self._client.clock.sleep(_POLL_S)
             raise taking.exception() or asyncio.CancelledError
         finally:

@@ -291,8 +291,11 @@ class QueueResponse(_message.Message):
 
     SETTLED_FIELD_NUMBER: _builtins.int
     LEASES_FIELD_NUMBER: _builtins.int
+    IS_AT_LIMIT_FIELD_NUMBER: _builtins.int
     settled: _builtins.int
     """The number of the member's last stored settlement; 0 = no news."""
+    is_at_limit: _builtins.bool
+    """As in QueueInfo. It is only sent along with other news."""
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lease]:
         """Records that the member now holds."""
@@ -302,10 +305,11 @@ class QueueResponse(_message.Message):
         *,
         settled: _builtins.int = ...,
         leases: _abc.Iterable[Global___Lease] | None = ...,
+        is_at_limit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leases", b"leases", "settled", b"settled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_at_limit", b"is_at_limit", "leases", b"leases", "settled", b"settled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,11 +3,13 @@
 import asyncio
 import logging
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 from streamkeep import Postpone, QueueConsumer, Retry
 from streamkeep.errors import InvalidTimestampError
+from streamkeep_broker.groups.queues import dispatcher
 from tests.simulated.queues.world import numbered, on_cluster
 
 DAY_MS = 86_400_000
@@ -100,3 +102,14 @@ def test_a_timestamp_in_the_future_gets_a_warning_if_it_is_ignored(said, options
 def test_a_list_of_topics_is_refused_by_name():
     with pytest.raises(TypeError, match="a queue has one topic"):
         QueueConsumer("localhost:1", ["a", "b"], queue="q")
+
+
+def test_a_running_worker_warns_when_later_jobs_have_filled_the_queue(said, monkeypatch):
+    async def story(world):
+        async with world.working(nothing):
+            await world.send(numbered(80), due=[timedelta(days=1, seconds=each) for each in range(80)])
+            await world.until(lambda: said("WARNING"))
+        assert ["reads no new ones" in each for each in said("WARNING")] == [True]
+
+    monkeypatch.setattr(dispatcher, "Limits", partial(dispatcher.Limits, ranges=50))
+    on_cluster(story)

@@ -73,3 +73,23 @@ def test_a_queue_leaves_its_dead_letter_topic_only_once_the_letters_are_dealt_wi
         assert await world.admin.redrive_queue("q") == 0
 
     on_cluster(story)
+
+
+@pytest.mark.parametrize(("old_s", "new_s"), [(3_600, None), (3_600, 20), (10, 40)])
+def test_jobs_that_wait_for_a_delay_get_the_new_one_and_postponed_jobs_keep_their_time(old_s, new_s):
+    async def story(world):
+        async def handler(job):
+            ran_s[job.value] = world.now_s() - began_s
+
+        ran_s, began_s, now_ms = {}, world.now_s(), world.client.clock.now_ms()
+        await world.send([b"postponed"], timestamps_ms=now_ms - 4_000_000, due=timedelta(seconds=60))
+        await world.send([b"delayed"])
+        async with world.working(handler, delay_ms=old_s * 1_000):
+            await world.described(lambda info: info.waiting == 2)
+        delay_ms = new_s and new_s * 1_000
+        await world.admin.redefine_queue("q", delay_ms=delay_ms)
+        async with world.working(handler, delay_ms=delay_ms):
+            await world.until(lambda: len(ran_s) == 2)
+        assert 0 <= ran_s[b"delayed"] - (new_s or 0) < 5 and 0 <= ran_s[b"postponed"] - 60 < 1
+
+    on_cluster(story)

@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+from streamkeep import Retry
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD
 from tests.simulated.queues.world import on_cluster
 
@@ -81,4 +82,17 @@ def test_an_exception_that_cannot_be_formatted_still_gets_its_letter(monkeypatch
             await world.described(lambda info: info.dead)
 
     monkeypatch.setattr(logging.getLogger("streamkeep.queues.member"), "disabled", True)
+    on_cluster(story)
+
+
+def test_a_retry_without_a_reason_has_the_message_of_its_cause():
+    async def story(world):
+        async def handler(job):
+            raise Retry from OSError("no route")
+
+        await world.send([b"job"])
+        async with world.working(handler, max_failures=1):
+            await world.described(lambda info: info.dead)
+        assert dict((await world.read("q.dead"))[0].headers)["error.message"] == b"OSError: no route"
+
     on_cluster(story)

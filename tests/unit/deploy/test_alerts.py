@@ -278,3 +278,13 @@ def test_a_disk_alerts_before_it_is_full_but_not_while_it_has_room(tmp_path):
 
     quiet = [only_firing(disk(f"{each}x{MINUTES}")) for each in ("300", "900-3")]
     check(tmp_path, [*quiet, only_firing(disk(f"400-1x{MINUTES}"), "DiskFillingUp")])
+
+
+def test_a_queue_falls_behind_by_its_backlog_and_not_by_the_jobs_after_a_later_one(tmp_path):
+    def with_backlog(values):
+        lag = f'streamkeep_group_lag_records{{{LABELS}, group="q", topic="t"}}'
+        backlog = f'streamkeep_queue_records{{{LABELS}, queue="q", state="backlog"}}'
+        return cluster() | {lag: PATTERNS["large and rising"], backlog: values}
+
+    healthy, behind = with_backlog(f"0x{MINUTES}"), with_backlog(PATTERNS["large and rising"])
+    check(tmp_path, [only_firing(healthy), only_firing(behind, "GroupFallingBehind")])

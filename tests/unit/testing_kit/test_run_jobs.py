@@ -3,7 +3,7 @@
 import threading
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -122,3 +122,11 @@ def test_a_job_whose_id_the_sender_cannot_know_is_not_sent(cluster):
     with Producer(cluster.bootstrap) as producer, pytest.raises(JobIdUnknownError, match="append") as raised:
         producer.send_job(topic, b"x")
     assert not raised.value.is_stored and cluster.records(topic) == []
+
+
+def test_a_job_that_a_worker_would_refuse_becomes_a_dead_letter_and_frees_its_key(cluster):
+    due = {"streamkeep.due": (datetime.now(UTC) + 30 * DAY).isoformat()}
+    send(cluster, [b"refused", b"next"], keys=[b"k", b"k"], headers=[due, None])
+    assert run(cluster, order="key") == [b"next"]
+    (letter,) = cluster.records("q.dead")
+    assert b"a redrive runs it at once" in dict(letter.headers)["error.message"]

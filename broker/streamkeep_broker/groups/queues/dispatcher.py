@@ -241,7 +241,7 @@ class Dispatcher:
             for each in self.held(member_id, [released]):
                 if delay_ms:  # A handler has survived the record, so it is not a suspect.
                     cleared = each._replace(history=each.history._replace(suspicions=0))
-                    self._wait(cleared, "postponed", now_ms + delay_ms)
+                    self._wait(cleared, "postponed", self._apart_from_delay(now_ms + delay_ms))
                 else:
                     self._wait(each, "released")
         for retried, delay_ms in zip(unpack_ranges(settlement.retried), settlement.delays_ms, strict=True):
@@ -655,6 +655,10 @@ class Dispatcher:
         if self._delay_ms is None:
             return 0
         return -(-(timestamp_ms + self._delay_ms) // DUE_STEP_MS) * DUE_STEP_MS
+
+    def _apart_from_delay(self, time_ms: int) -> int:
+        """Return a time for a postponed record, which `change_delay` cannot mistake for one of `_due_ms`."""
+        return time_ms + (self._delay_ms is not None and time_ms % DUE_STEP_MS == 0)
 
     def _count_due_together(self, frame: Frame, index: int, stop: int) -> int:
         timestamps_ms, end = frame.timestamps_ms, index + 1

@@ -311,6 +311,8 @@ class HostedQueue:
     def _answer(self, member_id: str) -> MemberResponse:
         response = MemberResponse()
         response.queue.settled = self.state.holders[member_id].settled
+        if self.dispatcher.is_at_limit:
+            response.queue.is_at_limit = True
         return response
 
     def _forget_departed(self) -> None:

@@ -18,6 +18,7 @@ from streamkeep_broker.groups.queues.portable import check_state
 from streamkeep_broker.groups.queues.redefinition import (
     advice_on_change,
     can_become,
+    change_delay,
     drop_order,
     move_letters,
 )
@@ -229,6 +230,7 @@ class Queues:
         list(journal.replay(queue.group.queue_slots))
         if old.orders_by_key and not new.orders_by_key:
             drop_order(name, journal.state, queue.dispatcher)
+        change_delay(journal.state, old, new)
         if old.dead_letters != new.dead_letters:
             move_letters(journal.state, expected.earlier_letters)
         journal.write(

@@ -1,6 +1,6 @@
 """Adapts a queue's state to another definition, so that no job is repeated or skipped.
 
-Jobs that the queue has read keep their due times, and get no keys. This module performs no I/O.
+Jobs that the queue has read get no keys. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from shlex import quote
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Limits
 from streamkeep_broker.groups.queues.state import NO_CURSOR, NO_KEY, WAITING, Cursor, QueueState, Range
 from streamkeep_common.errors import GroupLoadingError, GroupNotEmptyError
-from streamkeep_common.queues import DEAD_LETTERS
+from streamkeep_common.queues import DEAD_LETTERS, DUE_STEP_MS
 from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, QueueDefinition
 
 
@@ -56,6 +56,18 @@ def drop_order(name: str, state: QueueState, dispatcher: Dispatcher) -> None:
     for row in sorted(rows):
         state.put(row)
     state.header.blocked = 0
+
+
+def change_delay(state: QueueState, old: QueueDefinition, new: QueueDefinition) -> None:
+    """Move the jobs that wait for the old delay to the new one. Retried and postponed ones stay."""
+    if not old.HasField("delay_ms") or (new.HasField("delay_ms") and new.delay_ms == old.delay_ms):
+        return
+    shift_ms = -((old.delay_ms - new.delay_ms) // DUE_STEP_MS) * DUE_STEP_MS
+    for each in [each for each in state if each.state == WAITING and each.time_ms and not each.failures]:
+        if each.partition != DEAD_LETTERS and each.time_ms % DUE_STEP_MS == 0:
+            state.put(
+                each._replace(time_ms=max(0, each.time_ms + shift_ms) if new.HasField("delay_ms") else 0)
+            )
 
 
 def move_letters(state: QueueState, earlier: DeadLetterEnd) -> None:

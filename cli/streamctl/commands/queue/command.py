@@ -131,7 +131,8 @@ def _delay_or_none(context: click.Context, parameter: click.Parameter, text: str
 def alter(invocation: Invocation, /, *, name: str, **given: Any) -> None:
     """Change the definition of a queue that has no workers. No job is repeated or skipped.
 
-    A new order or delay applies to the jobs in the backlog, and to later ones. What is not given stays.
+    A new delay also applies to the jobs that wait for the old one. A new order does not apply to jobs that
+    are already waiting. What is not given stays.
 
     \b
     streamctl queue alter ledger --order key
@@ -155,7 +156,10 @@ def alter(invocation: Invocation, /, *, name: str, **given: Any) -> None:
         } | changes
         _check_definition(name, {"topic": old.topic, **definition})
         await cluster.admin.redefine_queue(name, **definition)
-        return await cluster.admin.describe_queue(name)
+        info = await cluster.admin.describe_queue(name)
+        if info.waiting and definition["order"] and not old.orders_by_key:
+            note(f"warning: the order does not apply to the {counted(info.waiting, 'job')} already waiting")
+        return info
 
     for problem in ask(invocation, run).problems:
         note(f"warning: {problem}")

@@ -209,11 +209,14 @@ groups:
     for: 1m
     labels: {severity: warning}
     annotations: {summary: "group {{ $labels.group }} has no members, and records are waiting in {{ $labels.topic }}"}
+  # A queue's lag includes the finished jobs after one that is due later.
   - alert: StreamkeepGroupFallingBehind
     expr: >-
       max by (namespace, group, topic) (streamkeep_group_lag_records) > 10000
       and max by (namespace, group, topic) (streamkeep_group_lag_records)
       > max by (namespace, group, topic) (streamkeep_group_lag_records offset 10m)
+      unless on (namespace, group) label_replace(
+      sum by (namespace, queue) (streamkeep_queue_records{state=~"backlog|blocked"}) <= 10000, "group", "$1", "queue", "(.*)")
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "group {{ $labels.group }} is {{ $value | humanize }} records behind in {{ $labels.topic }}, and the lag is growing"}
