@@ -125,6 +125,7 @@ async def _until_lost(job: Job, call: Callable[[], Awaitable[object]]) -> object
     """Await the call, and cancel it if its job is lost or out of time, which a thread can only poll for."""
     loop, running = asyncio.get_running_loop(), asyncio.current_task()
     assert running is not None
+    timer: asyncio.TimerHandle
 
     def check() -> None:
         nonlocal timer

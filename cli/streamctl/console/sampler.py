@@ -140,7 +140,8 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
         else it
         for it in await _without_trailing_markers(cluster, views, reading)
     ]
-    return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits), queues=described)
+    overdue = await _overdue(cluster, views, commits, {each.queue: each for each in described})
+    return replace(reading, groups=views, overdue=overdue, queues=described)
 
 
 def _share_queues(
@@ -194,7 +195,10 @@ async def _without_trailing_markers(
 
 
 async def _overdue(
-    cluster: Cluster, views: Sequence[GroupView], commits: Mapping[str, Commits]
+    cluster: Cluster,
+    views: Sequence[GroupView],
+    commits: Mapping[str, Commits],
+    queues: Mapping[str, QueueInfo],
 ) -> dict[str, str]:
     """Return the groups with members and with unread records older than a minute, and the obstacle of each.
 
@@ -207,14 +211,14 @@ async def _overdue(
     found = (await cluster.admin.list_offsets(dict.fromkeys(ends, since))).succeeded
     recent = {name: found[name].offset if name in found else -1 for name in ends}
 
-    def is_behind(lags: Sequence[PartitionLag]) -> bool:
-        positions = {_name(each): max(each.earliest or 0, each.committed or 0) for each in lags}
-        return lag_of(positions, ends, recent).is_behind
+    def is_behind(group: str) -> bool:
+        positions = {_name(each): max(each.earliest or 0, each.committed or 0) for each in behind[group]}
+        return lag_of(positions, ends, recent, queues.get(group)).is_behind
 
     return {
         view.info.group: obstacle_of(view.info, commits[view.info.group], now_ms)
         for view in running
-        if is_behind(behind[view.info.group])
+        if is_behind(view.info.group)
     }
 
 

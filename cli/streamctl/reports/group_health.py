@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports.groups import partitions_of
 from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.queues import describe_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
@@ -18,6 +19,7 @@ from streamkeep_common.topics import INTERNAL_PREFIX
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep_proto.v1.groups_pb2 import GroupInfo
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 BEHIND_MS = 60_000
 """A consumer group is reported as behind once its oldest unread record is this old."""
@@ -82,11 +84,13 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
         admin.list_offsets(dict.fromkeys(partitions, since)),
     )
     starts, ends, recent = ({each: at.offset for each, at in one.succeeded.items()} for one in found)
+    queue_names = [name for name in read if infos[name].protocol_type == QUEUE_PROTOCOL_TYPE]
+    queues = {each.queue: each for each in await describe_queues(cluster, queue_names)}
     lags = {}
     for name, own in read.items():
         offsets = {each: commit.offset for each, commit in commits[name].items()}
         positions = {each: max(starts[each], offsets.get(each, 0)) for each in own if each in starts}
-        lags[name] = lag_of(positions, ends, recent)._replace(
+        lags[name] = lag_of(positions, ends, recent, queues.get(name))._replace(
             obstacle=obstacle_of(infos[name], commits[name], now_ms)
         )
     return lags
@@ -103,18 +107,30 @@ def lag_of(
     positions: Mapping[TopicPartition, int],
     ends: Mapping[TopicPartition, int],
     recent: Mapping[TopicPartition, int],
+    queue: QueueInfo | None = None,
 ) -> Lag:
     """Compute a group's lag, and whether any of its unread records is more than a minute old.
 
     `positions` has the first unread offset of each partition, which is the log's start if nothing is
     committed. `recent` has each partition's first offset written in the last minute, or -1 if there is none.
     Partitions whose leaders did not respond are skipped, because they are reported separately.
+
+    If the group is a `queue` whose oldest job waits for its due time, the positions stay at that job. Its
+    backlog counts instead, which has an old record if it exceeds the last minute's records.
     """
     known = {each: offset for each, offset in positions.items() if each in ends and each in recent}
+    if queue is not None and _waits_for_later_job(queue):
+        recent_count = sum(ends[each] - recent[each] for each in known if recent[each] >= 0)
+        return Lag(queue.backlog, queue.backlog - queue.undecided > recent_count)
     return Lag(
         sum(max(0, ends[each] - offset) for each, offset in known.items()),
         any(offset < (recent[each] if recent[each] >= 0 else ends[each]) for each, offset in known.items()),
     )
+
+
+def _waits_for_later_job(queue: QueueInfo) -> bool:
+    oldest = queue.oldest
+    return bool(queue.next_due_ms) and not (oldest.member_id or oldest.failures or oldest.losses)
 
 
 def obstacle_of(info: GroupInfo, commits: Commits, now_ms: int) -> str:

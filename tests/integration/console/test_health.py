@@ -5,12 +5,13 @@ import html
 import json
 import re
 import time
+from datetime import timedelta
 
 import pytest
 from click.testing import CliRunner
 
 from streamctl.main import cli
-from streamctl.reports import workloads
+from streamctl.reports import group_health, workloads
 from streamkeep import blocking, testing
 from streamkeep.errors import UnavailableError
 from tests.support.console import Visitor, fill_queue, running_console, wait_until
@@ -75,6 +76,30 @@ def test_dead_letters_and_open_transactions_are_listed_and_leave_the_cluster_hea
     assert (result.exit_code, result.stdout) == (0, "healthy\n")
     assert "The cluster is healthy, with 2 notices" in page
     assert all("dead letter" in each and "blocked" in each for each in (result.stderr, page))
+
+
+def test_a_later_job_does_not_make_its_queue_fall_behind_but_a_backlog_does(cluster):
+    def are_behind():
+        lags = running.call(group_health._lags(running.console.cluster))
+        running.sample()
+        return lags["sending"].is_behind, running.console.sampler.snapshot.groups["sending"].is_overdue
+
+    cluster.create_topic("mails", partitions=1)
+    with (
+        blocking.Admin(cluster.bootstrap) as admin,
+        blocking.Producer(cluster.bootstrap) as producer,
+        blocking.QueueConsumer(cluster.bootstrap, "mails", queue="sending") as worker,
+        running_console(cluster.bootstrap) as running,
+    ):
+        old_ms = running.console.cluster.client.clock.now_ms() - 2 * group_health.BEHIND_MS
+        producer.send_and_wait("mails", b"later", timestamp_ms=old_ms, due=timedelta(days=1))
+        producer.send_and_wait("mails", b"now", timestamp_ms=old_ms)
+        worker.take(1).ack()
+        wait_until(lambda: admin.describe_queue("sending").next_due_ms)
+        assert are_behind() == (False, False)
+        admin.pause_queue("sending")
+        producer.send_and_wait("mails", b"unread", timestamp_ms=old_ms)
+        wait_until(lambda: are_behind() == (True, True))
 
 
 @pytest.mark.parametrize("failure", [UnavailableError("gone"), TimeoutError()])
