@@ -3,7 +3,7 @@
 New groups work through a backlog of 100-byte records in six partitions, with the clients' default settings.
 The first and last tenth of the polls are not timed, because consumers then join, or wait at brokers that have
 nothing left. The median round counts. Each system runs alone. The same two client processes serve both, and
-each system first gets rounds that are not measured.
+each system first gets rounds that are not measured, until its rates have stopped rising.
 
 Streamkeep flushes every lease and acknowledgement to three disks, and never delivers more than
 `max.poll.records`. Kafka flushes nothing, and delivers whole batches, so these have that many records.
@@ -39,12 +39,12 @@ NODES, VICTIM = 3, 2
 CONSUMERS = (1, 4)
 MAX_RECORDS = 500
 """Both clients' default."""
-WARM_UP_ROUNDS = 2
+MAX_WARM_UP_ROUNDS, WARM_GAIN = 8, 1.05
 QUICK_ASSIGNMENT = {"share.heartbeat.interval.ms": 500}
 """Kafka assigns partitions at the second heartbeat."""
 PACED_TOPICS, PACED_RECORDS, PACED_POLLS, PACE_MS = 6, 5, 40, 100
 PACED_BACKLOG = 5_000
-TARGET_RATIO, TARGET_PAUSE_S = 0.8, 2
+TARGET_RATIO, TARGET_PAUSE_S = 1, 2
 
 
 class Client:
@@ -167,9 +167,21 @@ def measure(name, bootstrap, kill, clients, options):
     """Print and return the median rates and the pauses."""
     system, rounds = System(name, bootstrap), defaultdict(list)
     topic = system.fill(PARTITIONS, options.records, MAX_RECORDS, replication_factor=NODES)
-    for _, client, consumers in itertools.product(range(WARM_UP_ROUNDS + options.rounds), clients, CONSUMERS):
-        rounds[f"{consumers} x {client.name}"].append(system.rate(client, consumers, topic, options.records))
-    rates = {row: median(found[WARM_UP_ROUNDS:]) for row, found in rounds.items()}
+
+    def run_round():
+        for client, consumers in itertools.product(clients, CONSUMERS):
+            rate = system.rate(client, consumers, topic, options.records)
+            rounds[f"{consumers} x {client.name}"].append(rate)
+        return sum(each[-1] for each in rounds.values())
+
+    best = 0
+    for _ in range(MAX_WARM_UP_ROUNDS):
+        if (total := run_round()) < WARM_GAIN * best:
+            break
+        best = total
+    for _ in range(options.rounds):
+        run_round()
+    rates = {row: median(found[-options.rounds :]) for row, found in rounds.items()}
     for row, rate in rates.items():
         each = ", ".join(f"{it:,.0f}" for it in rounds[row])
         print(f"{name:<12}{row:<16}{rate:>10,.0f} records/s (with the warm-up: {each})", flush=True)

@@ -54,7 +54,7 @@ SIZES = {
     "bench.scale.__main__": ("--size 0.002 groups", {}),
     "bench.share_groups": (
         "--records 3000 --rounds 1 --peers none",
-        {"WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},
+        {"MAX_WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},
     ),
     "bench.streams.__main__": ("--rounds 1 --peers none", {"OURS": ["memory", "exactly_once-key_by"]}),
     "bench.tables": ("--rounds 1", {"LARGE_BYTES": 1}),

@@ -66,9 +66,8 @@ IGNORED_CONFIGS: Final = {
     "follower.replication.throttled.replicas": _REPLICAS,
     "internal.segment.bytes": _number(ConfigType.INT, -_MAX_INT - 1),
     "leader.replication.throttled.replicas": _REPLICAS,
-    "max.decompressed.message.bytes": _number(
-        ConfigType.INT, MAX_RECORDS_BYTES
-    ),  # Every batch has that limit.
+    # A whole batch has that limit, so any higher one holds.
+    "max.decompressed.message.bytes": _number(ConfigType.INT, MAX_RECORDS_BYTES),
     "message.downconversion.enable": _BOOLEAN,
     "message.format.version": _matching(
         ConfigType.STRING, r"[0-9]+(\.[0-9]+){1,3}(-IV[0-9]+)?", "a Kafka version such as 3.0-IV1"

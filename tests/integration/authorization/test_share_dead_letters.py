@@ -85,6 +85,21 @@ async def test_copies_that_another_has_turned_on_cannot_be_redirected(world):
 
 
 @simulated()
+async def test_copying_that_is_turned_on_before_a_topic_is_named_has_the_rights_of_both_users(world):
+    await prepare(world)
+    assert await is_denied(alter(world, "bob", COPIES))
+    await world.allow("bob", "read topic orders", f"write topic {TOPIC}")
+    await alter(world, "bob", COPIES)
+    await alter(world, "admin", NAMED)
+    await subscribe(world, "secret")
+    assert "User:bob, who set" in await reject(world, "secret")
+    await alter(world, "admin", reset=[DEAD_LETTER_TOPIC])
+    await alter(world, "admin", NAMED)
+    assert "User:bob, who set" in await reject(world, "secret")
+    assert await written(world) == 0
+
+
+@simulated()
 async def test_a_later_subscription_is_copied_only_with_the_setters_right_to_read_it(world):
     await prepare(world)
     await world.allow("ann", f"write topic {TOPIC}", "read topic orders")

@@ -96,7 +96,7 @@ def describe_letters(batch: RecordBatch) -> ConvertedRecords:
 
 def is_vouched_for(request: AlterGroupConfigsRequest, before: Destination, after: Destination) -> bool:
     """Return whether the caller of this change becomes a setter, and so needs a setter's rights."""
-    if not after.topic or (request.creates_share_group and after == before):
+    if not any(after) or (request.creates_share_group and after == before):
         return False
     return DEAD_LETTER_TOPIC in request.configs or COPY_RECORD in request.configs
 
@@ -110,12 +110,14 @@ def setters_after(
     """Return the setters of `configs`, which the request leads to. `caller` is None without ACLs."""
     after = Destination.of(configs)
     if not is_vouched_for(request, Destination.of(current.values), after):
-        return list(current.setters) if after.topic else []
-    unique = {each.SerializeToString(): each for each in (caller, *request.setters) if each is not None}
+        return list(current.setters) if any(after) else []
+    # Naming a topic does not vouch for the copies that someone else has turned on.
+    kept = current.setters if after.copies and COPY_RECORD not in request.configs else ()
+    unique = {it.SerializeToString(): it for it in (caller, *request.setters, *kept) if it is not None}
     if len(unique) > MAX_SETTERS or any(len(each) > MAX_SETTER_BYTES for each in unique):
         raise InvalidRequestError(
             f"dead-letter configs can have {MAX_SETTERS} setters of {MAX_SETTER_BYTES} bytes each; "
-            f"set {DEAD_LETTER_TOPIC} again in the cluster that they come from"
+            f"set {COPY_RECORD} again"
         )
     return list(unique.values())
 
@@ -125,14 +127,15 @@ def check_setters(topics: Topics, setters: Iterable[ConfigSetter], source: str, 
     if not topics.is_restricted:
         return
     needs = [(WRITE, to.topic), *([(READ, source)] if to.copies else [])]
-    advice = f"a user who may {' and '.join(f'{need} {topic}' for need, topic in needs)} must set it again"
+    config = COPY_RECORD if to.copies else DEAD_LETTER_TOPIC
+    advice = f"a user who may {' and '.join(f'{it} {topic}' for it, topic in needs)} must set {config} again"
     if not (setters := list(setters)):
-        raise AuthorizationFailedError(f"{DEAD_LETTER_TOPIC} was set while no ACLs were enforced; {advice}")
+        raise AuthorizationFailedError(f"the configs were set while no ACLs were enforced; {advice}")
     for setter in setters:
         for operation, topic in needs:
             if not topics.allows(setter, operation, topic):
                 raise AuthorizationFailedError(
-                    f"{setter.principal}, who set {DEAD_LETTER_TOPIC}, has no {operation} access to topic "
+                    f"{setter.principal}, who set the configs, has no {operation} access to topic "
                     f"{topic}; grant it, or {advice}"
                 )
 

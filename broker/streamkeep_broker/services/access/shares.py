@@ -49,7 +49,7 @@ def check_group(host: GroupHost, operation: str, caller: Caller, name: str) -> R
 
 def check_setter(caller: Caller, destination: Destination, sources: Iterable[str]) -> Refusal:
     """Authorize setting a group's dead-letter configs. Brokers check these rights again at each write."""
-    if refusal := caller.check(WRITE, TOPIC, destination.topic):
+    if destination.topic and (refusal := caller.check(WRITE, TOPIC, destination.topic)):
         return refusal
     for topic in sorted(sources) if destination.copies else ():
         if (refusal := caller.check(READ, TOPIC, topic)) and not caller.sees_topic(topic):
