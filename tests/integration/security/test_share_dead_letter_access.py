@@ -37,13 +37,15 @@ async def test_a_client_needs_write_on_the_topic_and_then_gets_letters_on_every_
         }
         partitions = await subscribe(clients, "g", ["t"])
         everywhere = [RawShareGroup(each, "g") for each in clients.values()]
-        assert {await each.configure(CONFIGS) for each in everywhere} == {ErrorCode.GROUP_AUTHORIZATION_FAILED}
+        assert {await each.configure(CONFIGS) for each in everywhere} == {
+            ErrorCode.GROUP_AUTHORIZATION_FAILED
+        }
 
         await admin.add_acls([Acl("User:ann", "write", "topic", "dlq.t", host="127.0.0.1")])
         producer = await stack.enter_async_context(Producer(cluster.bootstrap, tls=cluster.tls))
         reader = await stack.enter_async_context(Consumer(cluster.bootstrap, tls=cluster.tls))
         await reader.assign([("dlq.t", each) for each in range(3)])
-        letters = aiter(reader.records())
+        letters = aiter(reader)
         for number, group in enumerate(everywhere):
             while await group.configure(CONFIGS):
                 await asyncio.sleep(0.1)

@@ -149,6 +149,8 @@ def test_no_partition_starves_while_all_have_a_backlog(model, job_s):
         done = await work_until(24, {model(group, "m"): job_s})
         served = Counter(each.partition for each, _ in done[:24])
         assert min(served[each] for each in range(3)) >= 5, served
+        for partition, count in served.items():
+            assert [it.offset for it, _ in done[:24] if it.partition == partition] == list(range(count))
 
     on_three_brokers(story)
 

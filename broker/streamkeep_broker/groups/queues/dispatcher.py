@@ -161,7 +161,7 @@ class Dispatcher:
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self._workers = Workers(state)
-        self._due = DueRanges(state)
+        self._due = DueRanges(state, oldest_first=self._is_shared)
         self._rebuilding: dict[int, int] = {}
         """The next offset to read in each partition that is being reread, for example after a failover.
 
@@ -459,6 +459,7 @@ class Dispatcher:
         """Lease records to the members that have made `offers`. The result's `grants` lists the new leases.
 
         Waiting records that are due and new ones each get half of a member's room, and what the others leave.
+        A share group takes the oldest first, because its relays return many records that nobody has seen.
         """
         turn = Turn(self._limits, now_ms)
         self._workers.begin({each: offer for each, offer in offers.items() if offer.capacity}, now_ms)
@@ -466,7 +467,7 @@ class Dispatcher:
         for lane in self._due.lanes(of_suspects=True):
             self._lease_due(turn, records, lane, is_sharing=False)
         for lane in self._due.lanes(of_suspects=False):
-            self._lease_due(turn, records, lane, is_sharing=True)
+            self._lease_due(turn, records, lane, is_sharing=not self._is_shared)
         self._rebuild_all(turn, records)
         self._scan_letters(turn, records)
         for partition in records.with_new_frames():

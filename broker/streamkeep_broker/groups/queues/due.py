@@ -42,10 +42,14 @@ class _Sweep:
 
 
 class DueRanges:
-    """An index of the ranges in `state` that are ready for delivery. Outdated entries are dropped lazily."""
+    """An index of the ranges in `state` that are ready for delivery. Outdated entries are dropped lazily.
 
-    def __init__(self, state: QueueState) -> None:
+    With `oldest_first`, there are no passes, and a record that returns is the next again.
+    """
+
+    def __init__(self, state: QueueState, *, oldest_first: bool = False) -> None:
         self._state = state
+        self._oldest_first = oldest_first
         self._lanes: dict[Lane, _Sweep] = {}
 
     def lanes(self, *, of_suspects: bool) -> list[Lane]:
@@ -80,7 +84,9 @@ class DueRanges:
     def served(self, lane: Lane) -> None:
         """Note that the lane's first range has been dealt with, in whole or in part."""
         sweep = self._lanes[lane] = self._lanes.pop(lane)
-        sweep.position = heappop(sweep.heap)
+        position = heappop(sweep.heap)
+        if not self._oldest_first:
+            sweep.position = position
 
     def set_aside(self, lane: Lane, each: Range) -> None:
         """Move the first range of a main lane to its side lane."""
