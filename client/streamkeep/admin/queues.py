@@ -53,7 +53,14 @@ async def create_queue(
 async def redefine_queue(client: Client, queue: str, definition: QueueDefinition, topic: TopicInfo) -> None:
     letters = await earlier_letters(client, definition.dead_letters)
     wanted = JoinQueue(definition=definition, topic_id=topic.topic_id, earlier_letters=letters)
-    await alter_queue(client, AlterQueueRequest(queue=queue, redefine=wanted))
+    try:
+        await alter_queue(client, AlterQueueRequest(queue=queue, redefine=wanted))
+    except InvalidRequestError as error:
+        if "no queue operation" not in error.message:  # This is how an older broker refuses it.
+            raise
+        raise UnsupportedFeatureError(
+            "changing a queue's definition needs brokers of 0.5.0 or later", advice="Upgrade them first."
+        ) from None
 
 
 async def existing_queue(client: Client, queue: str) -> QueueInfo | None:

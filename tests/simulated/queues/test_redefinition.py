@@ -93,3 +93,17 @@ def test_jobs_that_wait_for_a_delay_get_the_new_one_and_postponed_jobs_keep_thei
         assert 0 <= ran_s[b"delayed"] - (new_s or 0) < 5 and 0 <= ran_s[b"postponed"] - 60 < 1
 
     on_cluster(story)
+
+
+def test_adding_a_delay_and_removing_it_again_leaves_postponed_jobs_waiting():
+    async def story(world):
+        await world.send(numbered(100))
+        async with world.consumer() as queue:
+            jobs = await queue.take(100)
+            await asyncio.gather(*(job.postpone(after_ms=3_600_000 + job.offset) for job in jobs))
+        for delay_ms in (60_000, None):
+            await world.admin.redefine_queue("q", delay_ms=delay_ms)
+        async with world.consumer() as queue:
+            assert (len(jobs), len(await queue.take(timeout_ms=5_000))) == (100, 0)
+
+    on_cluster(story)

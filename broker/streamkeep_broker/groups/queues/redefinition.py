@@ -59,15 +59,23 @@ def drop_order(name: str, state: QueueState, dispatcher: Dispatcher) -> None:
 
 
 def change_delay(state: QueueState, old: QueueDefinition, new: QueueDefinition) -> None:
-    """Move the jobs that wait for the old delay to the new one. Retried and postponed ones stay."""
-    if not old.HasField("delay_ms") or (new.HasField("delay_ms") and new.delay_ms == old.delay_ms):
+    """Move the jobs that wait for the old delay to the new one. Retried and postponed ones stay.
+
+    In a queue with a delay, only the times that it has set are multiples of DUE_STEP_MS.
+    """
+    old_ms, new_ms = (each.delay_ms if each.HasField("delay_ms") else None for each in (old, new))
+    if old_ms == new_ms:
         return
-    shift_ms = -((old.delay_ms - new.delay_ms) // DUE_STEP_MS) * DUE_STEP_MS
     for each in [each for each in state if each.state == WAITING and each.time_ms and not each.failures]:
-        if each.partition != DEAD_LETTERS and each.time_ms % DUE_STEP_MS == 0:
-            state.put(
-                each._replace(time_ms=max(0, each.time_ms + shift_ms) if new.HasField("delay_ms") else 0)
-            )
+        if each.partition == DEAD_LETTERS or each.time_ms % DUE_STEP_MS:
+            continue
+        if old_ms is None:  # It was postponed, and the next change must see that.
+            state.put(each._replace(time_ms=each.time_ms + 1))
+        elif new_ms is None:
+            state.put(each._replace(time_ms=0))
+        else:
+            earlier_ms = (old_ms - new_ms) // DUE_STEP_MS * DUE_STEP_MS
+            state.put(each._replace(time_ms=max(0, each.time_ms - earlier_ms)))
 
 
 def move_letters(state: QueueState, earlier: DeadLetterEnd) -> None:
