@@ -41,6 +41,7 @@ from streamkeep_broker.kafka.wire.handshake import (
 )
 from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.limits import MAX_GROUP_NAME
 
 _FEATURES: Final = (
     ("transaction.version", 2, KAFKA_TRANSACTIONS_FEATURE_LEVEL),
@@ -54,7 +55,8 @@ class VersionHandlers(Handlers):
     """Tells clients which APIs and versions are served."""
 
     @handles(API_VERSIONS, access=BEFORE_AUTHENTICATION)
-    async def api_versions(self, _request: ApiVersionsRequest, call: Call) -> ApiVersionsResponse:
+    async def api_versions(self, request: ApiVersionsRequest, call: Call) -> ApiVersionsResponse:
+        call.connection.client_software = request.client_software_name[:MAX_GROUP_NAME]
         level = self.broker.image().feature_level
         response = ApiVersionsResponse(api_keys=advertised_at(level))
         if call.version >= 4:  # Older clients reject a feature whose minimum version is 0.

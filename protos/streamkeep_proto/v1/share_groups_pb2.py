@@ -26,7 +26,7 @@ from streamkeep_proto.v1 import broker_pb2 as streamkeep__proto_dot_v1_dot_broke
 from streamkeep_proto.v1 import errors_pb2 as streamkeep__proto_dot_v1_dot_errors__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/share_groups.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/broker.proto\x1a streamkeep_proto/v1/errors.proto\"P\n\x0eSessionReports\x12\x11\n\tconsumers\x18\x01 \x03(\x0c\x12+\n\x06\x65vents\x18\x02 \x03(\x0e\x32\x1b.streamkeep.v1.SessionEvent\"O\n\rSessionOrders\x12\x11\n\tconsumers\x18\x01 \x03(\x0c\x12+\n\x06orders\x18\x02 \x03(\x0e\x32\x1b.streamkeep.v1.SessionOrder\"?\n\x18WriteDeadLettersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error*\x98\x01\n\x0cSessionEvent\x12\x1d\n\x19SESSION_EVENT_UNSPECIFIED\x10\x00\x12\x14\n\x10SESSION_FETCHING\x10\x01\x12\x14\n\x10SESSION_CLAIMING\x10\x02\x12\x14\n\x10SESSION_OFFERING\x10\x03\x12\x13\n\x0fSESSION_SETTLED\x10\x04\x12\x12\n\x0eSESSION_CLOSED\x10\x05*j\n\x0cSessionOrder\x12\x15\n\x11ORDER_UNSPECIFIED\x10\x00\x12\x11\n\rORDER_DELIVER\x10\x01\x12\x0e\n\nORDER_REST\x10\x02\x12\x0f\n\x0bORDER_HURRY\x10\x03\x12\x0f\n\x0bORDER_WATCH\x10\x04\x32\xbd\x01\n\x11ShareGroupService\x12L\n\tArbitrate\x12\x1d.streamkeep.v1.SessionReports\x1a\x1c.streamkeep.v1.SessionOrders(\x01\x30\x01\x12Z\n\x10WriteDeadLetters\x12\x1d.streamkeep.v1.PartitionBatch\x1a\'.streamkeep.v1.WriteDeadLettersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/share_groups.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/broker.proto\x1a streamkeep_proto/v1/errors.proto\"P\n\x0eSessionReports\x12\x11\n\tconsumers\x18\x01 \x03(\x0c\x12+\n\x06\x65vents\x18\x02 \x03(\x0e\x32\x1b.streamkeep.v1.SessionEvent\"O\n\rSessionOrders\x12\x11\n\tconsumers\x18\x01 \x03(\x0c\x12+\n\x06orders\x18\x02 \x03(\x0e\x32\x1b.streamkeep.v1.SessionOrder\"?\n\x18WriteDeadLettersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error*\xaf\x01\n\x0cSessionEvent\x12\x1d\n\x19SESSION_EVENT_UNSPECIFIED\x10\x00\x12\x14\n\x10SESSION_FETCHING\x10\x01\x12\x14\n\x10SESSION_CLAIMING\x10\x02\x12\x14\n\x10SESSION_OFFERING\x10\x03\x12\x13\n\x0fSESSION_SETTLED\x10\x04\x12\x12\n\x0eSESSION_CLOSED\x10\x05\x12\x15\n\x11SESSION_BUFFERING\x10\x06*j\n\x0cSessionOrder\x12\x15\n\x11ORDER_UNSPECIFIED\x10\x00\x12\x11\n\rORDER_DELIVER\x10\x01\x12\x0e\n\nORDER_REST\x10\x02\x12\x0f\n\x0bORDER_HURRY\x10\x03\x12\x0f\n\x0bORDER_WATCH\x10\x04\x32\xbd\x01\n\x11ShareGroupService\x12L\n\tArbitrate\x12\x1d.streamkeep.v1.SessionReports\x1a\x1c.streamkeep.v1.SessionOrders(\x01\x30\x01\x12Z\n\x10WriteDeadLetters\x12\x1d.streamkeep.v1.PartitionBatch\x1a\'.streamkeep.v1.WriteDeadLettersResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,15 +34,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamkeep_proto.v1.share_g
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SESSIONEVENT']._serialized_start=354
-  _globals['_SESSIONEVENT']._serialized_end=506
-  _globals['_SESSIONORDER']._serialized_start=508
-  _globals['_SESSIONORDER']._serialized_end=614
+  _globals['_SESSIONEVENT']._serialized_end=529
+  _globals['_SESSIONORDER']._serialized_start=531
+  _globals['_SESSIONORDER']._serialized_end=637
   _globals['_SESSIONREPORTS']._serialized_start=125
   _globals['_SESSIONREPORTS']._serialized_end=205
   _globals['_SESSIONORDERS']._serialized_start=207
   _globals['_SESSIONORDERS']._serialized_end=286
   _globals['_WRITEDEADLETTERSRESPONSE']._serialized_start=288
   _globals['_WRITEDEADLETTERSRESPONSE']._serialized_end=351
-  _globals['_SHAREGROUPSERVICE']._serialized_start=617
-  _globals['_SHAREGROUPSERVICE']._serialized_end=806
+  _globals['_SHAREGROUPSERVICE']._serialized_start=640
+  _globals['_SHAREGROUPSERVICE']._serialized_end=829
 # @@protoc_insertion_point(module_scope)

@@ -41,6 +41,8 @@ class _SessionEventEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SessionE
     """No record of the last delivery is locked any longer."""
     SESSION_CLOSED: _SessionEvent.ValueType  # 5
     """The session has ended."""
+    SESSION_BUFFERING: _SessionEvent.ValueType  # 6
+    """A request has arrived, but the client would only buffer its records."""
 
 class SessionEvent(_SessionEvent, metaclass=_SessionEventEnumTypeWrapper):
     """What has happened in a share session."""
@@ -57,6 +59,8 @@ SESSION_SETTLED: SessionEvent.ValueType  # 4
 """No record of the last delivery is locked any longer."""
 SESSION_CLOSED: SessionEvent.ValueType  # 5
 """The session has ended."""
+SESSION_BUFFERING: SessionEvent.ValueType  # 6
+"""A request has arrived, but the client would only buffer its records."""
 Global___SessionEvent: _TypeAlias = SessionEvent  # noqa: Y015
 
 class _SessionOrder:

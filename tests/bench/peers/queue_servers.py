@@ -17,7 +17,8 @@ from tests.support.source import ROOT
 
 PREFIX = ROOT / ".bench" / "queues"
 CLIENTS = ROOT / ".bench" / "queue-clients"
-NATS_VERSION = "2.15.4"
+NATS_VERSION = "2.15.3"
+"""The newest that Go 1.26 builds."""
 NATS = ROOT / ".bench" / f"nats-{NATS_VERSION}" / "nats-server"
 CELERY_APP = "tests.bench.peers.celery_app"
 NODES = 3

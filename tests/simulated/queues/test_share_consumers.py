@@ -11,6 +11,7 @@ from streamkeep_broker.groups.queues.frames import DecodedFrames, Frame
 from streamkeep_broker.groups.shares.calls import host_of
 from streamkeep_broker.kafka import connection
 from streamkeep_broker.kafka.relay.permits import ArbiterLinks
+from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
 from tests.simulated.queues.test_share_sessions import QUEUE, counts, with_group
 from tests.support.kafka.share_admin import RawShareGroup
 from tests.support.kafka.share_session import ACCEPT, RawSession, records_of
@@ -176,6 +177,25 @@ def test_a_consumer_that_waits_at_another_broker_comes_for_a_new_record():
         await asyncio.sleep(1)
         working.cancel()
         assert max(got_s - sent_s for (_, got_s), sent_s in zip(done, sent, strict=True)) < 0.2
+
+    on_three_brokers(story)
+
+
+def test_javas_client_gets_nothing_more_if_it_goes_on_fetching_behind_its_program():
+    async def story(group):
+        partitions = group.world.broker.watch.image.topic("t").partitions
+        served = {it.leader: dict.fromkeys(group.partitions, (it.partition,)) for it in partitions}
+        worker, hello = (
+            AtOnce(group, "m", served),
+            ApiVersionsRequest(client_software_name="apache-kafka-java"),
+        )
+        for each in worker.sessions:
+            await each.client.call(API_VERSIONS, hello)
+        await fill(group, 2)
+        await worker.poll()
+        began_s = now()
+        await worker.poll()
+        assert now() - began_s > 9.5  # until the lock has expired
 
     on_three_brokers(story)
 

@@ -22,6 +22,7 @@ from streamkeep_proto.v1.share_groups_pb2 import (
     ORDER_HURRY,
     ORDER_REST,
     ORDER_WATCH,
+    SESSION_BUFFERING,
     SESSION_CLAIMING,
     SESSION_CLOSED,
     SESSION_FETCHING,
@@ -58,7 +59,7 @@ class _Consumer:
         self.due_s = math.inf
         self._send = send
         self._deliverer: Broker | None = None
-        self._delivered_s = self._rest_due_s = math.inf
+        self._delivered_s = self._busy_until_s = self._rest_due_s = math.inf
         self._is_settled = False
 
     def report(self, broker: Broker, event: SessionEvent.ValueType, now_s: float) -> None:
@@ -77,13 +78,15 @@ class _Consumer:
             self.sessions[broker].claimed_s = now_s
         elif event == SESSION_OFFERING:
             self._offering(broker, now_s)
+        elif event == SESSION_BUFFERING and broker == self._deliverer:
+            self._busy_until_s = now_s + IN_FLIGHT_S
 
     def _fetching(self, broker: Broker, now_s: float, *, is_new: bool) -> None:
         session = self.sessions[broker]
         session.offered_s, session.claimed_s = -math.inf, math.inf
         # A first request proves nothing, because it had to wait for its connection.
         session.has_fetched = not is_new
-        if broker == self._deliverer or (not is_new and now_s >= self._delivered_s + IN_FLIGHT_S):
+        if broker == self._deliverer or (not is_new and now_s >= self._busy_until_s):
             self._deliverer = None
         if any(now_s < each.offered_s + IN_FLIGHT_S for each in self.sessions.values()):
             self._send(broker, ORDER_HURRY)
@@ -121,6 +124,7 @@ class _Consumer:
     def _deliver(self, broker: Broker, now_s: float) -> None:
         self._deliverer, self._is_settled = broker, False
         self._delivered_s, self._rest_due_s = now_s, now_s + BRIEF_S
+        self._busy_until_s = now_s + IN_FLIGHT_S
         self.sessions[broker].claimed_s = math.inf
         for each in self.sessions.values():
             each.has_fetched = False

@@ -73,6 +73,7 @@ class ShareAcknowledge:
                     of_topic = batches.setdefault(named.topic_id, {})
                     of_topic.setdefault(each.partition_index, []).extend(each.acknowledgement_batches)
         for topic_id, partitions in batches.items():
+            self._session.unacknowledged = ()
             topic = readable_topic(self._broker, self._call, topic_id)
             for partition, found in partitions.items():
                 self._outcomes[topic_id][partition] = (

@@ -43,6 +43,10 @@ MIN_TOPIC_BYTES: Final = 128 * KIB
 ROUND_TRIP_S: Final = 0.1
 """How long a host, or a consumer that is about to ask again, is given to do so."""
 MAX_WAIT_S: Final = IDLE_S / 2
+JAVA_CLIENT: Final = "apache-kafka-java"
+"""Its programs cannot poll before they acknowledge. Yet it goes on fetching, into its buffer, if records
+arrive just as a poll begins.
+"""
 
 
 class ShareFetch:
@@ -91,6 +95,10 @@ class ShareFetch:
     async def ask(self) -> None:
         """Ask the queues for records. One write of a host then covers these and the acknowledgements."""
         session = self._session
+        if self._call.connection.client_software == JAVA_CLIENT and session.awaits_acknowledgement:
+            self._room.records = 0
+            session.permit.buffering()
+            await session.wait_until(lambda: not self._is_latest, self._soon_s)
         if not session.is_closed and self._room.records > 0:
             session.is_fetching = True
             session.permit.fetching()
@@ -142,6 +150,7 @@ class ShareFetch:
         self._session.has_backlog = not self._room.records
         self.finish()
         if deliveries:
+            self._session.unacknowledged = list(deliveries)
             await self._convert(deliveries)
 
     async def _wait_for_records(self) -> None:

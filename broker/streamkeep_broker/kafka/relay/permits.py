@@ -24,6 +24,7 @@ from streamkeep_proto.v1.share_groups_pb2 import (
     ORDER_HURRY,
     ORDER_REST,
     ORDER_WATCH,
+    SESSION_BUFFERING,
     SESSION_CLAIMING,
     SESSION_CLOSED,
     SESSION_FETCHING,
@@ -67,6 +68,9 @@ class Permit:
             if link is not None:
                 link.permits[self._consumer] = self
         self._report(SESSION_FETCHING)
+
+    def buffering(self) -> None:
+        self._report(SESSION_BUFFERING)
 
     def claim(self) -> None:
         """Ask to deliver. The session may once it `is_claiming` no longer, unless it `is_refused`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -72,6 +72,8 @@ class ShareSession:
         self.has_backlog = False
         """Whether the last response was full."""
         self.is_fetching = self.is_closed = False
+        self.unacknowledged: Collection[tuple[bytes, int]] = ()
+        """The partitions of the last delivery, until the consumer acknowledges anything."""
         self.rotation_s = 0.0
         """How long the consumer may wait at other brokers before it asks here again."""
         self.permit = Permit(sessions.arbiters, key.group, key.digest, self._obey)
@@ -84,6 +86,17 @@ class ShareSession:
     @property
     def has_locks(self) -> bool:
         return any(each.relay.locks.record_count for each in self.links.values())
+
+    @property
+    def awaits_acknowledgement(self) -> bool:
+        """Whether the last delivery is untouched, and can still be acknowledged here."""
+        image = self._broker.image()
+        return self.has_locks and any(
+            partition in self.partitions.get(topic_id, ())
+            and (found := image.partition(topic_id, partition)) is not None
+            and found.leader == self._broker.settings.id
+            for topic_id, partition in self.unacknowledged
+        )
 
     def notify(self) -> None:
         self._changed.set()
@@ -230,7 +243,7 @@ class ShareSessions:
         elif owner.session is not session:
             self._disown(owner)
         self._sessions[key], self._owners[session], owner.session = session, owner, session
-        session.next_epoch = 1
+        session.next_epoch, session.unacknowledged = 1, ()
         return session
 
     def resume(self, key: SessionKey, epoch: int) -> ShareSession:
