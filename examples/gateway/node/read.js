@@ -1,7 +1,5 @@
 const fs = require('node:fs');
-const { addAbortSignal } = require('node:stream');
-const { setImmediate } = require('node:timers/promises');
-const { gateway, serving } = require('./gateway');
+const { serving } = require('./gateway');
 const show = async record => console.log(`read ${record.value}`);
 
 // A cursor covers whole responses, so `next` has the offset after each partition's last handled record.
@@ -11,24 +9,19 @@ function save() {
   fs.renameSync('place.new', 'place.json');
 }
 
-serving(async stopping => {
-  const stream = gateway.Read({ topic: 'orders', start: place.cursor }).on('error', () => {}); // The loop throws it.
+serving(client => client.Read({ topic: 'orders', start: place.cursor }), async ({ responses, isOver }) => {
   let hasCaughtUp = false;
-  try {
-    for await (const { records, cursor, caughtUp } of addAbortSignal(stopping, stream)) {
-      for (const record of records) {
-        if (record.offset < place.next[record.partition]) continue;
-        await show(record);
-        place.next[record.partition] = record.offset + 1;
-        save();
-        await setImmediate(null, { signal: stopping });
-      }
-      place.cursor = cursor;
+  for await (const { records, cursor, caughtUp } of responses) {
+    for (const record of records) {
+      if (record.offset < place.next[record.partition]) continue;
+      if (await isOver()) return;
+      await show(record);
+      place.next[record.partition] = record.offset + 1;
       save();
-      if (caughtUp && !hasCaughtUp) console.error('caught up');
-      hasCaughtUp = caughtUp;
     }
-  } finally {
-    stream.cancel();
+    place.cursor = cursor;
+    save();
+    if (caughtUp && !hasCaughtUp) console.error('caught up');
+    hasCaughtUp = caughtUp;
   }
 });

@@ -2,22 +2,10 @@ const { member } = require('./gateway');
 const ship = async job => console.log(`shipped ${job.value}`);
 
 member({ topics: ['orders'], maxUnacked: 10, queue: 'shipping' }, async (jobs, answer) => {
-  const running = new Set();
-  async function run(job) {
-    try {
-      await ship(job);
-      answer({ acks: [job.ackId] });
-    } catch (error) {
+  for await (const job of jobs) {
+    ship(job).then(() => answer({ acks: [job.ackId] }), error => {
       console.error(error);
       answer({ retries: [{ ackId: job.ackId, reason: String(error) }] });
-    }
-  }
-  try {
-    for await (const job of jobs) {
-      const task = run(job).then(() => running.delete(task));
-      running.add(task);
-    }
-  } finally {
-    await Promise.all(running);
+    });
   }
 });

@@ -6,6 +6,7 @@ import signal
 import sys
 import time
 
+import grpc
 import pytest
 
 from streamkeep.gateway.v1 import gateway_pb2 as pb
@@ -194,3 +195,50 @@ async def test_a_job_waits_until_it_is_due_and_others_pass_it(gateway, topic):
         await ack(stream, job)
     assert (sorted(jobs), jobs[b"soon"][0]) == ([b"now", b"soon"], 1)
     assert jobs[b"soon"][1] >= now_ms + 700
+
+
+async def test_members_that_reset_together_miss_nothing_after_any_first_response(cluster, gateway, admin):
+    topic = cluster.topic(partitions=4)
+    for partition in range(4):
+        await gateway.publish(topic, b"old", b"old", partition=partition)
+    await admin.delete_records({(topic, each): 1 for each in range(4)})
+    await admin.alter_group_offsets(topic, {(topic, each): 0 for each in range(4)})
+    joining = [asyncio.create_task(gateway.join(topic, group=topic, reset="latest")) for _ in range(3)]
+    await asyncio.wait(joining, return_when=asyncio.FIRST_COMPLETED)
+    offsets = (await admin.list_group_offsets([topic]))[topic]
+    assert [each.offset for each in offsets.values()] == [2] * 4
+    await asyncio.gather(*map(leave, await asyncio.gather(*joining)))
+
+
+async def test_a_latest_group_reads_partitions_that_were_added_while_it_was_away(gateway, admin, topic):
+    await leave(await gateway.join(topic, group=topic, start="latest"))
+    await admin.add_partitions(topic, 3)
+    for partition in range(3):
+        await gateway.publish(topic, b"new", partition=partition)
+    records = await receive(await gateway.join(topic, group=topic, start="latest"), 3)
+    assert sorted(each.partition for each in records) == [0, 1, 2]
+
+
+async def test_a_member_that_fails_at_once_does_not_always_get_the_same_partition(cluster, gateway):
+    topic, firsts = cluster.topic(partitions=2), []
+    for partition in (0, 1):
+        await gateway.publish(topic, b"", partition=partition)
+    while len(set(firsts)) < 2:
+        assert len(firsts) < 40
+        stream = await gateway.join(topic, group=topic, max_unacked=1)
+        firsts += [each.partition for each in await receive(stream, 1)]
+        await leave(stream)
+
+
+@pytest.mark.parametrize("kind", ["group", "queue"])
+async def test_a_draining_member_gets_no_more_and_ends_with_its_last_answer(gateway, topic, kind):
+    await gateway.publish(topic, b"a", b"b")
+    stream = await gateway.join(topic, max_unacked=10, **{kind: topic})
+    first, second = await receive(stream, 2)
+    await stream.write(pb.ConsumeRequest(drain=True, acks=[first.ack_id]))
+    other = await gateway.join(topic, **{kind: topic})
+    await gateway.publish(topic, b"c")
+    await ack(stream, second)
+    while (response := await stream.read()) is not grpc.aio.EOF:
+        assert not response.records
+    assert [each.value for each in await receive(other, 1)] == [b"c"]

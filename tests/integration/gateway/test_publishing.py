@@ -222,6 +222,7 @@ async def test_due_times_are_stored_as_headers_or_refused_with_the_whole_request
         ({"due_after_ms": 366 * day_ms}, "365 days"),
         ({"due_ms": 2**63 - 1}, "365 days"),
         ({"due_ms": due_ms // 1_000}, "seconds"),
+        ({"due_ms": 0}, "since 1970"),
         ({"due_ms": -1}, "record 1"),
     ):
         records = [pb.NewRecord(partition=0), pb.NewRecord(partition=1, **bad)]

@@ -216,3 +216,16 @@ async def test_a_page_from_the_cache_is_checked_like_any_other(gateway, admin, t
     assert await gateway.values(topic, start=cursor) == list("bcd")
     await admin.delete_records({(topic, 0): 2})
     await gateway.page(topic, 410, start=cursor)
+
+
+async def test_an_open_transaction_delays_catching_up(cluster, gateway, topic):
+    async with Producer(cluster.bootstrap, transactional_id=topic) as producer:
+        transaction = await producer.begin_transaction()
+        await transaction.send_and_wait(topic, b"aborted")
+        await gateway.publish(topic, b"acknowledged")
+        stream = gateway.rpc.Read(pb.ReadRequest(topic=topic, start="earliest"))
+        responses = [await stream.read()]
+        await transaction.abort()
+    while not responses[-1].caught_up:
+        responses.append(await stream.read())
+    assert [it.value for each in responses for it in each.records] == [b"acknowledged"]

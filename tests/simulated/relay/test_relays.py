@@ -304,3 +304,21 @@ def test_a_busy_member_keeps_only_the_partitions_whose_records_it_holds(busy):
         await asyncio.gather(*(each.close() for each in (first, *others)))
 
     on_cluster(story, partitions=4)
+
+
+def test_a_worker_that_has_stopped_reading_asks_for_no_more_jobs():
+    async def story(world):
+        relay = QueueRelay(world.client, MemoryBudget(MIB), "t", queue="q", max_unacked=100)
+        await relay.join()
+        await world.send([b""])
+        await relay.take()
+        watching = asyncio.create_task(relay.watch())
+        await world.send([b""] * 10)
+        await asyncio.sleep(5)
+        (worker,) = (await world.admin.describe_queue("q")).members
+        assert (worker.capacity, worker.leased) == (1, 1)
+        assert await relay.take()
+        await cancel_and_wait(watching)
+        await relay.close()
+
+    on_cluster(story)

@@ -52,7 +52,9 @@ func Printf(_ string, value []byte) (int, error) {
 		return 0, errors.New("a bug, with invalid UTF-8: \xff")
 	case handler == "throws" && n == 6:
 		note("failed", value)
-		return 0, status.Error(codes.Unavailable, "another service")
+		return 0, status.Error(codes.Aborted, "another service")
+	case handler == "hangs" && n == 3:
+		select {}
 	case handler == "slow":
 		time.Sleep(time.Duration(number("PAUSE_MS")) * time.Millisecond)
 	case handler == "blocks" && n == 3:

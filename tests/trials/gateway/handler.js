@@ -11,8 +11,9 @@ console.log = async text => {
   if (number === 3) note('troubled', value);
   if (HANDLER === 'throws' && (number === 3 || number === 6)) {
     note('failed', value);
-    throw number === 3 ? new Error('a bug') : Object.assign(new Error('14 UNAVAILABLE'), { code: 14, metadata: {} });
+    throw number === 3 ? new Error('a bug') : Object.assign(new Error('10 ABORTED'), { code: 10, metadata: {} });
   }
+  if (HANDLER === 'hangs' && number === 3) await new Promise(() => {});
   if (HANDLER === 'slow') await setTimeout(Number(PAUSE_MS));
   if (HANDLER === 'blocks' && number === 3) {
     while (!fs.existsSync('go-on')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);

@@ -30,11 +30,11 @@ class Size(NamedTuple):
     slow_s: float
     limit_s: float
     blocked_s: float
-    reaches_ping_timeout: bool
+    reaches_limits: bool
 
 
-FULL = Size(slow_s=5, limit_s=20, blocked_s=90, reaches_ping_timeout=True)
-SHORT = Size(slow_s=0.5, limit_s=300, blocked_s=1, reaches_ping_timeout=False)
+FULL = Size(slow_s=5, limit_s=20, blocked_s=90, reaches_limits=True)
+SHORT = Size(slow_s=0.5, limit_s=300, blocked_s=1, reaches_limits=False)
 
 
 def judge(site, languages, size):
@@ -46,7 +46,8 @@ def judge(site, languages, size):
         producer = stack.enter_context(Producer(site.cluster.bootstrap, tls=site.cluster.tls))
         shared = site, admin, producer, size
         cases = [Case(*shared, *each) for each in product(languages, WINDOWS, HANDLERS)]
-        if size.reaches_ping_timeout:
+        if size.reaches_limits:
+            cases += [Case(*shared, *each, "hangs") for each in product(languages, ("consume", "work"))]
             patient = stack.enter_context(production.direct_gateway(site, "patient", *production.PATIENT))
             usual = stack.enter_context(production.direct_gateway(site, "usual"))
             cases += [Case(*shared, *each, "blocks", patient) for each in product(languages, WINDOWS)]
@@ -136,6 +137,10 @@ class Case:
             if self._example != "read":
                 self._start(stack, "second", "plain")
                 waited = f", the second member began after {self._until_second_has_work():.1f} s"
+            if self._handler == "hangs":
+                self._wait(lambda: "max_processing_ms" in first.errors, "the report")
+                assert self._members.pop().stop(signal.SIGTERM) == 0
+                self._publish(1)  # Only the first member is left for these.
             if self._handler == "throws":
                 self._wait(self._has_failed_twice, "the second failure")
             if self._handler == "blocks":
@@ -154,7 +159,7 @@ class Case:
             command = ["node", "-r", tools.HERE / "handler.js", programs / f"{self._example}.js"]
         variables = self._site.variables | {"TOPIC": self.name, "GROUP": self._group, "MEMBER": member}
         variables |= {"HANDLER": handler, "PAUSE_MS": f"{size.slow_s * 1_000:.0f}"}
-        variables |= {"LIMIT_MS": f"{size.limit_s * 1_000:.0f}" if handler == "slow" else "0"}
+        variables |= {"LIMIT_MS": f"{size.limit_s * 1_000:.0f}" if handler in ("slow", "hangs") else "0"}
         if self._gateway:
             variables["GATEWAY_ADDRESS"] = self._gateway.grpc.replace("127.0.0.1", "localhost")
         self._members.append(stack.enter_context(Program(self._folder, member, *command, **variables)))
@@ -172,10 +177,20 @@ class Case:
         self._members.remove(member)
         member.process.send_signal(getattr(signal, self._handler))
         time.sleep(0.5)
+        if (self._example, self._handler) == ("work", "SIGTERM"):
+            self._until_drained()
         (self._folder / "go-on").touch()
         assert member.wait() == (0 if self._handler == "SIGTERM" else -signal.SIGKILL), member.errors
         if self._handler == "SIGTERM":
             assert sorted(self._values("began")) == sorted(self._values("ended")), "a record was abandoned"
+
+    def _until_drained(self):
+        """While a worker finishes its jobs, it asks for no others."""
+
+        def capacities():
+            return [each.capacity for each in self._admin.describe_queue(self._group).members]
+
+        self._wait(lambda: capacities() == [0], "the worker to ask for no more jobs")
 
     def _until_second_has_work(self):
         """A blocked member stays blocked until then. A slow one may first finish its window."""
@@ -199,7 +214,7 @@ class Case:
     def _check(self):
         """Return the number of repetitions."""
         repeated = Counter(self._values("began")) - Counter(self._sent)
-        if self._handler == "SIGKILL" or self._is_cut_off:
+        if self._handler in ("SIGKILL", "hangs") or self._is_cut_off:
             # Acks that the process has not sent yet are lost with it.
             assert 1 <= repeated.total() <= WINDOWS[self._example] + 2, repeated
         else:

@@ -247,6 +247,11 @@ class ConsumeRequest(_message.Message):
     RETRIES_FIELD_NUMBER: _builtins.int
     POSTPONES_FIELD_NUMBER: _builtins.int
     REJECTS_FIELD_NUMBER: _builtins.int
+    DRAIN_FIELD_NUMBER: _builtins.int
+    drain: _builtins.bool
+    """Asks for no more records. The stream ends with OK once those that were sent have outcomes, and these are
+    stored. Postpone a job by 0 ms to hand it back.
+    """
     @_builtins.property
     def join(self) -> Global___Join:
         """In the first message only."""
@@ -277,10 +282,11 @@ class ConsumeRequest(_message.Message):
         retries: _abc.Iterable[Global___Retry] | None = ...,
         postpones: _abc.Iterable[Global___Postpone] | None = ...,
         rejects: _abc.Iterable[Global___Reject] | None = ...,
+        drain: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["join", b"join"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "join", b"join", "postpones", b"postpones", "rejects", b"rejects", "retries", b"retries"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "drain", b"drain", "join", b"join", "postpones", b"postpones", "rejects", b"rejects", "retries", b"retries"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -699,7 +705,9 @@ class ReadResponse(_message.Message):
     cursor: _builtins.str
     """The position after these records. It is opaque, and valid on every gateway."""
     caught_up: _builtins.bool
-    """True once the cursor has passed every record that was committed before the call. It then stays true."""
+    """True once the cursor has passed every record that was acknowledged before the call, which can take until
+    an open transaction ends. It then stays true.
+    """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___Record]:
         """Each partition's records come in order."""

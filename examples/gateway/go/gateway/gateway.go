@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -51,8 +52,10 @@ func connect() pb.GatewayServiceClient {
 	return pb.NewGatewayServiceClient(connection)
 }
 
-// An error that is no gRPC status, such as a handler's, has the code Unknown.
-var retriable = []codes.Code{codes.Unavailable, codes.ResourceExhausted, codes.DeadlineExceeded, codes.Internal, codes.Unknown, codes.Canceled}
+func isRetriable(err error) bool {
+	retriable := []codes.Code{codes.Unavailable, codes.ResourceExhausted, codes.DeadlineExceeded, codes.Internal, codes.Unknown, codes.Canceled}
+	return slices.Contains(retriable, status.Code(err)) && !strings.Contains(err.Error(), "larger than max")
+}
 
 // Retry repeats a call until it succeeds, or fails for good.
 func Retry[T any](attempt func(context.Context) (T, error)) (T, error) {
@@ -60,21 +63,22 @@ func Retry[T any](attempt func(context.Context) (T, error)) (T, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		result, err := attempt(ctx)
 		cancel()
-		if !slices.Contains(retriable, status.Code(err)) {
+		if !isRetriable(err) {
 			return result, err
 		}
 		log.Print(err)
 	}
 }
 
-// Serve repeats attempt until SIGTERM or Ctrl-C cancels its context. It outlasts a failed handler and a missing topic.
+// Serve repeats attempt until SIGTERM or Ctrl-C cancels its context. It outlasts a missing topic.
+// attempt returns only its stream's error, and logs a handler's.
 func Serve(attempt func(stopping context.Context) error) {
 	stopping, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	context.AfterFunc(stopping, stop) // A second signal ends the program at once.
 	for stopping.Err() == nil {
 		switch err := attempt(stopping); {
 		case err == nil, stopping.Err() != nil && status.Code(err) == codes.Canceled:
-		case slices.Contains(retriable, status.Code(err)), status.Code(err) == codes.NotFound:
+		case isRetriable(err), status.Code(err) == codes.NotFound:
 			log.Print(err)
 		default:
 			log.Fatal(err)
@@ -91,48 +95,69 @@ func Member(join *pb.Join, use func(records iter.Seq[*pb.Record], answer func(*p
 	host, _ := os.Hostname()
 	join.ClientId = cmp.Or(join.ClientId, fmt.Sprintf("%s-%d", host, os.Getpid()))
 	Serve(func(stopping context.Context) error {
-		open, end := context.WithCancelCause(context.Background())
-		defer end(nil)
+		open, end := context.WithCancel(context.Background())
+		defer end()
 		stream, err := Client.Consume(open)
 		if err != nil {
 			return err
 		}
 		var sending sync.Mutex
+		hasLeft := false
 		answer := func(request *pb.ConsumeRequest) {
 			sending.Lock()
 			defer sending.Unlock()
-			stream.Send(request) // If it fails, Recv returns the reason.
+			if !hasLeft {
+				stream.Send(request) // If it fails, Recv returns the reason.
+			}
 		}
 		answer(&pb.ConsumeRequest{Join: join})
-		arrived := make(chan *pb.Record, cmp.Or(join.MaxUnacked, 100))
-		go func() { end(receive(stream, arrived)) }()
-		err = use(func(yield func(*pb.Record) bool) {
-			for {
-				select {
-				case record := <-arrived:
-					if stopping.Err() == nil && open.Err() == nil && yield(record) {
-						continue
-					}
-				case <-stopping.Done():
-				case <-open.Done():
-				}
-				return
+		defer context.AfterFunc(stopping, func() { answer(&pb.ConsumeRequest{Drain: true}) })()
+		arrived, used := make(chan *pb.Record, cmp.Or(join.MaxUnacked, 100)), make(chan struct{})
+		go func() {
+			defer close(used)
+			if err := use(records(stopping, open, arrived, answer), answer); err != nil {
+				log.Print(err)
 			}
-		}, answer)
-		stream.CloseSend() // The gateway stores the acks, and gives the other records to other members.
-		<-open.Done()
-		if failure := context.Cause(open); failure != io.EOF {
-			return failure
+			sending.Lock()
+			defer sending.Unlock()
+			hasLeft = true
+			stream.CloseSend() // The gateway stores the acks, and gives the other records to other members.
+		}()
+		err = receive(stream, arrived)
+		end()
+		select {
+		case <-used:
+		case <-time.After(10 * time.Second): // A handler that hangs must not keep the member from joining again.
 		}
 		return err
 	})
+}
+
+// records yields what has arrived. After a signal, it hands a queue's jobs back until the others are finished.
+func records(stopping, open context.Context, arrived <-chan *pb.Record, answer func(*pb.ConsumeRequest)) iter.Seq[*pb.Record] {
+	return func(yield func(*pb.Record) bool) {
+		for {
+			select {
+			case <-open.Done():
+				return
+			case record := <-arrived:
+				if stopping.Err() != nil && record.JobId != "" {
+					answer(&pb.ConsumeRequest{Postpones: []*pb.Postpone{{AckId: record.AckId}}})
+				} else if stopping.Err() != nil || open.Err() != nil || !yield(record) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // receive never waits for the channel, which has room for all unacknowledged records.
 func receive(stream pb.GatewayService_ConsumeClient, arrived chan<- *pb.Record) error {
 	for {
 		response, err := stream.Recv()
-		if err != nil {
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		for _, record := range response.Records {

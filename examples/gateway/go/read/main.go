@@ -38,7 +38,8 @@ func main() {
 					return nil
 				}
 				if err := show(record); err != nil {
-					return err
+					log.Print(err)
+					return nil
 				}
 				place.Next[record.Partition] = record.Offset + 1
 				place.save()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"log"
-	"sync"
 
 	"example/gateway"
 	pb "example/streamkeep/gateway/v1"
@@ -19,9 +18,8 @@ func ship(job *pb.Record) error {
 func main() {
 	join := &pb.Join{Topics: []string{"orders"}, MaxUnacked: 10, Kind: &pb.Join_Queue{Queue: "shipping"}}
 	gateway.Member(join, func(jobs iter.Seq[*pb.Record], answer func(*pb.ConsumeRequest)) error {
-		var running sync.WaitGroup
 		for job := range jobs {
-			running.Go(func() {
+			go func() {
 				if err := ship(job); err != nil {
 					log.Print(err)
 					reason := string([]rune(err.Error())) // A message with invalid UTF-8 could not be sent.
@@ -29,9 +27,8 @@ func main() {
 				} else {
 					answer(&pb.ConsumeRequest{Acks: []uint64{job.AckId}})
 				}
-			})
+			}()
 		}
-		running.Wait()
 		return nil
 	})
 }

@@ -9,7 +9,9 @@ from streamkeep._cluster.client import Client
 from streamkeep.producer.due import DueTimes, check_distance
 from streamkeep.producer.retentions import Retentions
 from streamkeep_services.gateway.relay.sending import NewRecords
-from streamkeep_services.gateway.relay.starts import checked_time_ms
+
+_EARLIEST_MS = 10**10
+"""A smaller time is a mistake, such as a date that a library has turned into 0."""
 
 
 class DueTimeWriter:
@@ -40,5 +42,6 @@ def _due_ms(due_ms: int | None, after_ms: int | None, now_ms: int) -> int | None
         due_ms = now_ms + max(0, after_ms)
     if due_ms is not None:
         check_distance(due_ms - now_ms)
-        checked_time_ms("due_ms", due_ms)
+        if due_ms < _EARLIEST_MS:
+            raise ValueError(f"due_ms is {due_ms}, but must be in ms since 1970, not in seconds or a delay")
     return due_ms

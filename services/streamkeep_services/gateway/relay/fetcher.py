@@ -8,6 +8,8 @@ a time, once the budget has room. Fetched records are only a cache, and are drop
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from itertools import chain
 from typing import Any
 
@@ -15,7 +17,7 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.metrics import ConsumerCounts
 from streamkeep.consumer.options import ConsumerOptions, Reset
-from streamkeep.consumer.partition_reader import NOT_SUBSCRIBED, PartitionReader
+from streamkeep.consumer.partition_reader import NOT_SUBSCRIBED, UNKNOWN, PartitionReader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_services.gateway.relay.budget import MemoryBudget, Share
@@ -54,7 +56,7 @@ class BudgetFetcher(Fetcher):
     def __init__(self, client: Client, budget: MemoryBudget, reset: Reset = "error") -> None:
         super().__init__(client, ConsumerOptions(reset=reset), ConsumerCounts())
         client.metadata.skip_repetitions(self._follow_leaders)
-        self.answered = asyncio.Event()
+        self._answered = asyncio.Event()
         """Set whenever a partition may have got its watermarks or an error."""
         self._budget = budget
         self._buffered, self._reserved = Share(budget, "fetched"), Share(budget, "fetched")
@@ -75,6 +77,18 @@ class BudgetFetcher(Fetcher):
 
     def new_reader(self, *arguments: Any, **options: Any) -> PartitionReader:
         return PartitionReader(*arguments, **options)
+
+    async def until_answered(self, enough: Callable[[Iterable[bool]], bool], timeout_s: float | None) -> bool:
+        """Wait until `any` or `all` partitions have their watermarks or an error, or return False."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not enough(
+                    it.end_offset != UNKNOWN or bool(it.failure) for it in self.readers.values()
+                ):
+                    self._answered.clear()
+                    await self._answered.wait()
+                return True
+        return False
 
     def order_turns(self, *, continues: bool) -> None:  # noqa: ARG002
         """Shuffle the partitions, or a series of short reads could always serve the same one."""
@@ -117,7 +131,7 @@ class BudgetFetcher(Fetcher):
 
     def offer(self, reader: PartitionReader) -> None:
         super().offer(reader)
-        self.answered.set()
+        self._answered.set()
 
     async def wait(self) -> None:
         if not self._room_records:  # Records that may not be taken must not end the wait.

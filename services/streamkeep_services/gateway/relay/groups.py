@@ -9,17 +9,18 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.group.reading import GroupReading
 from streamkeep.consumer.options import MAX_PROCESSING_MS, GroupStart, Reset
-from streamkeep.consumer.partition_reader import UNKNOWN
-from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
+from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError, UnavailableError, UnknownMemberError
+from streamkeep_common.errors import UnavailableError, UnknownMemberError
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_services.gateway.relay.budget import MemoryBudget
 from streamkeep_services.gateway.relay.fetcher import BudgetFetcher
+from streamkeep_services.gateway.relay.joining import StartOffsets
 from streamkeep_services.gateway.relay.members import Handout, Pending, Relay
 
 _POLL = RetryPolicy(first_wait_ms=5, max_wait_ms=200)
-_OTHERS_S = 3.0
+_ANSWERS_S = 0.5
+_OTHERS_S = 10.0
 """How long other members get to store their start offsets. Those that start at "earliest" never do."""
 
 
@@ -50,59 +51,41 @@ class GroupRelay(Relay):
         )
         self._fetcher = BudgetFetcher(client, budget, reset)
         self._consumer.member.fetch_with(self._fetcher)
+        self._is_shuffled = False
         self._committing = asyncio.Lock()
         self._revoked: set[TopicPartition] = set()
         self._last_commit: dict[TopicPartition, CommittedOffset] = {}
 
     async def join(self) -> None:
         """Return only when the group cannot miss a record that is published from then on."""
-        partitions, timeout_s = [], self._client.request_timeout_s
+        timeout_s = self._client.request_timeout_s
+        topic_ids: dict[TopicPartition, bytes] = {}
         for topic in self._topics:
             view = await self._client.metadata.current_topic(topic, timeout_s=timeout_s)
-            partitions += [TopicPartition(topic, number) for number in range(len(view.partitions))]
+            topic_ids |= {TopicPartition(topic, n): view.topic_id for n in range(len(view.partitions))}
+        offsets = StartOffsets(self._client, self._group, topic_ids)
+        if self._start == "latest":
+            await offsets.begin_added_partitions()
         await self._consumer.subscribe(self._topics, on_revoked=self._on_revoked, on_lost=self._on_lost)
+        if "latest" not in (self._start, self._reset):
+            return
         try:
             async with asyncio.timeout(timeout_s):
-                if self._start != "earliest":
-                    await self._until_starts_are_stored(partitions)
-                if self._reset == "latest":
-                    await self._until_resets_are_stored()
+                await offsets.expect(starts=self._start == "latest", resets=self._reset == "latest")
+                await self._until_stored(offsets)
         except TimeoutError:
             raise UnavailableError(
                 f"group '{self._group}' has not found its start offsets within {timeout_s:g} s"
             ) from None
 
-    async def _until_starts_are_stored(self, partitions: list[TopicPartition]) -> None:
-        """Each owner looks up the ends of its partitions after it has joined, and commits them."""
-        if not (missing := await self._without_offset(partitions)):
-            return
-        await self._consumer.end_offsets(missing)  # No owner can begin while a leader is away.
+    async def _until_stored(self, offsets: StartOffsets) -> None:
         backoff, until_s = Backoff(_POLL, self._client.rng), self._clock.monotonic() + _OTHERS_S
-        while missing := await self._without_offset(missing):
+        while missing := await offsets.missing():
             await self._maintain()
             membership = self._reading.membership
             are_others = membership.epoch and membership.topic_ids.keys().isdisjoint(missing)
             if are_others and self._clock.monotonic() > until_s:
                 return
-            await self._clock.sleep(backoff.next_wait_s())
-
-    async def _without_offset(self, partitions: list[TopicPartition]) -> list[TopicPartition]:
-        answers = await fetch_offsets(
-            self._client, {self._group: []}, timeout_s=self._client.request_timeout_s
-        )
-        if isinstance(stored := answers[self._group], StreamkeepError):
-            raise stored
-        return [each for each in partitions if each not in stored]
-
-    async def _until_resets_are_stored(self) -> None:
-        """A partition reports its end only once its position is valid."""
-        backoff = Backoff(_POLL, self._client.rng)
-        while True:
-            await self._maintain()
-            membership, readers = self._reading.membership, self._fetcher.readers
-            owned = membership.topic_ids
-            if membership.epoch and all(it in readers and readers[it].end_offset != UNKNOWN for it in owned):
-                return await self.flush()
             await self._clock.sleep(backoff.next_wait_s())
 
     def stop(self) -> None:
@@ -132,6 +115,12 @@ class GroupRelay(Relay):
         await self._consumer.member.close()
 
     async def _take(self, count: int) -> list[Handout]:
+        if not self._is_shuffled:  # Or a record that ends every stream would keep other partitions from it.
+            await self._fetcher.until_answered(any, None)
+            await self._fetcher.until_answered(all, _ANSWERS_S)
+            self._fetcher.order_turns(continues=False)
+            self._is_shuffled = True
+            return []
         self._fetcher.allow(count)
         return [Handout(batch, self._number(batch)) for batch in await self._consumer.next_batches()]
 

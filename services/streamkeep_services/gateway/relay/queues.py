@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from itertools import groupby, islice
@@ -12,7 +13,7 @@ from streamkeep.consumer.options import MAX_PROCESSING_MS
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.queues.consumer import FLUSH_S
 from streamkeep.queues.jobs import AnyJob, Verdict, raw_job, state_of
-from streamkeep.queues.member import QueueMember
+from streamkeep.queues.member import UNSTARTED_S, QueueMember
 from streamkeep.queues.options import QueueOptions
 from streamkeep.serializers import BYTES
 from streamkeep_common.errors import LeaseLostError
@@ -72,6 +73,8 @@ class QueueRelay(Relay):
         )
         self._member.on_jobs_lost, self._member.gathers_outcomes = self._on_jobs_lost, True
         self._capacity = 0
+        self._taken_s = math.inf
+        """When `take` last returned jobs, or infinite while it waits for some."""
         self._budget, self._held = budget, Share(budget, "jobs")
         self._jobs: dict[int, tuple[AnyJob, int]] = {}
         """Each unacknowledged job, and its part of its handout's bytes."""
@@ -125,23 +128,25 @@ class QueueRelay(Relay):
         return 0 if self._jobs else 1
 
     async def _take(self, count: int) -> list[Handout]:
+        self._taken_s = math.inf
         await self._maintain()
         if self._member.started_count > len(self._jobs):  # Dead letters must not pile up.
             await self._member.flush(FLUSH_S)
             return []
-        self._ask()
+        self._ask(self._room())
         if not await self._member.wait_for_jobs():
             self._member.raise_failure()
         jobs = list(islice(iter(partial(self._member.next_job, self._clock.monotonic()), None), count))
         for job in jobs:  # It stays held, which is all that counts toward the capacity.
             self._member.handler_ended(job)
         handouts = [self._hand_out(list(it)) for _, it in groupby(jobs, lambda job: state_of(job).lease.raw)]
-        self._ask()
+        self._taken_s = self._clock.monotonic()
+        self._ask(self._room())
         return handouts
 
-    def _ask(self) -> None:
+    def _ask(self, room: int) -> None:
         """Ask for as many jobs as the client may have. A fast client's are prefetched, as in the SDK."""
-        capacity = len(self._jobs) + self._room()
+        capacity = len(self._jobs) + room
         if capacity != self._capacity and not self._is_stopped:
             self._capacity = capacity
             self._member.ask_for(capacity, prefetches=capacity == self._max_unacked)
@@ -171,6 +176,10 @@ class QueueRelay(Relay):
             raise refusal
         if self._has_lost_jobs:
             raise LeaseLostError(f"the worker has lost its jobs in queue '{self._member.queue}'")
+        if (
+            self._clock.monotonic() - self._taken_s > UNSTARTED_S
+        ):  # The client has stopped reading, or is busy.
+            self._ask(0)
 
     def _on_jobs_lost(self) -> None:
         self._has_lost_jobs = True

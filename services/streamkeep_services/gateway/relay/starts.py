@@ -31,7 +31,7 @@ class Start(NamedTuple):
         if time_ms is not None:
             if text is not None:
                 raise ValueError("give either `start` or `start_time_ms`, not both")
-            return cls(checked_time_ms("start_time_ms", time_ms), by_partition)
+            return cls(_checked_time_ms("start_time_ms", time_ms), by_partition)
         start = cls(("earliest" if by_partition else default) if text is None else text, by_partition)
         if by_partition and start.is_cursor:
             raise ValueError("with start offsets, `start` must be 'earliest' or 'latest', not a cursor")
@@ -42,7 +42,7 @@ class Start(NamedTuple):
         return isinstance(self.place, str) and self.place not in ("earliest", "latest")
 
 
-def checked_time_ms(name: str, time_ms: int) -> int:
+def _checked_time_ms(name: str, time_ms: int) -> int:
     if not 0 <= time_ms <= MAX_TIMESTAMP_MS:
         raise ValueError(f"{name} must be from 0 to {MAX_TIMESTAMP_MS}, not {time_ms}")
     if time_ms in _SECONDS_OF_OUR_TIME:

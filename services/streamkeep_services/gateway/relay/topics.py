@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from streamkeep._cluster.client import Client
@@ -60,8 +60,8 @@ class TopicReader:
             view = await self._confirm(cursor)
         self._topic_id, self._cluster_epoch = view.topic_id, metadata.view.cluster_epoch
         self._assign(view, await self._look_up(view, start) if cursor is None else cursor.positions)
-        is_answered = await self._until_answered(any, self._client.request_timeout_s)
-        if not await self._until_answered(all, _PATIENCE_S):
+        is_answered = await self._fetcher.until_answered(any, self._client.request_timeout_s)
+        if not await self._fetcher.until_answered(all, _PATIENCE_S):
             self._check_leader_epochs(view)
         for reader in self._fetcher.readers.values():
             if reader.failure is not None:
@@ -88,10 +88,10 @@ class TopicReader:
         return all(0 <= reader.end_offset <= reader.position for reader in self._fetcher.readers.values())
 
     def has_caught_up(self) -> bool:
-        """Return whether `take` has returned every record that was committed before `open`. Not for pages."""
+        """Return whether `take` has returned every record that was acknowledged before `open`."""
         for each, end in list(self._unread.items()):
             reader = self._fetcher.readers[each]
-            self._unread[each] = reader.end_offset if end == UNKNOWN else end
+            self._unread[each] = reader.high_watermark if end == UNKNOWN else end
             if 0 <= self._unread[each] <= reader.position:
                 del self._unread[each]
         return not self._unread
@@ -180,7 +180,7 @@ class TopicReader:
         asked: dict[TopicPartition, OffsetQuestion] = {
             each: "latest" for each, reader in readers.items() if reader.end_offset != UNKNOWN
         }
-        ends = await list_offsets(self._client, asked, timeout_s=_PATIENCE_S, isolation="read_committed")
+        ends = await list_offsets(self._client, asked, timeout_s=_PATIENCE_S)
         self._unread |= {each: it.offset for each, it in ends.items() if not isinstance(it, StreamkeepError)}
 
     def _assign(self, view: TopicView, positions: Mapping[int, tuple[int, int]]) -> None:
@@ -194,16 +194,6 @@ class TopicReader:
                 )
                 readers[each].position_epoch = epoch
         self._fetcher.assign(list(readers.values()))
-
-    async def _until_answered(self, enough: Callable[[Iterable[bool]], bool], timeout_s: float) -> bool:
-        readers, answered = self._fetcher.readers.values(), self._fetcher.answered
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while not enough(it.end_offset != UNKNOWN or it.failure is not None for it in readers):
-                    answered.clear()
-                    await answered.wait()
-                return True
-        return False
 
     def _check_cluster_epoch(self) -> None:
         """A cluster that was restored from its directories repeats leader epochs, so they prove nothing."""

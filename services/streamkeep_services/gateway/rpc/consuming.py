@@ -33,7 +33,7 @@ _logger = get_logger("streamkeep.gateway.rpc.consuming")
 async def consume(gateway: Gateway, caller: Caller, stream: Stream) -> None:
     with gateway.stream():
         first = await stream.first(pb.ConsumeRequest)
-        if first.acks or first.retries or first.postpones or first.rejects:
+        if first.acks or first.retries or first.postpones or first.rejects or first.drain:
             raise ValueError("the first message must have only `join`")
         await _Session(gateway, caller, stream, first.join).run()
 
@@ -46,6 +46,7 @@ class _Session:
         kind = f"queue {join.queue!r}" if join.queue else f"group {join.group!r}"
         self._name = f"member {join.client_id or _CLIENT_ID!r} of {kind}"
         self._heard_s = gateway.clock.monotonic()
+        self._is_finishing = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def run(self) -> None:
@@ -57,6 +58,7 @@ class _Session:
                 self._beat,
                 self._feed,
                 self._drain,
+                self._finish,
                 self._relay.watch,
                 self._caller.fail_when_revoked,
             )
@@ -135,6 +137,15 @@ class _Session:
         elif request.retries or request.postpones or request.rejects:
             raise ValueError("only the jobs of a queue can be retried, postponed or rejected")
         relay.ack(request.acks[:])
+        if request.drain:
+            relay.stop()
+            self._is_finishing.set()
+
+    async def _finish(self) -> None:
+        """Return once the client has asked for `drain`, and the outcomes of all its records are stored."""
+        await self._is_finishing.wait()
+        await self._relay.drained()
+        await self._relay.flush()
 
     async def _drain(self) -> None:
         await self._gateway.stopping.wait()
