@@ -1724,10 +1724,13 @@ class ConfigSetter(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    HAS_ONLY_NAMED_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """As in ACLs, such as `User:ann`."""
     host: _builtins.str
     """The IP address from which the request came."""
+    has_only_named: _builtins.bool
+    """It has only named the topic, so that whoever names another replaces it."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The groups of the principal's token, sorted."""
@@ -1738,10 +1741,11 @@ class ConfigSetter(_message.Message):
         principal: _builtins.str = ...,
         host: _builtins.str = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
+        has_only_named: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "host", b"host", "principal", b"principal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "has_only_named", b"has_only_named", "host", b"host", "principal", b"principal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

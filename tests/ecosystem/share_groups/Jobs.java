@@ -15,19 +15,21 @@ public class Jobs {
         });
         Map<String, Object> settings =
             Map.of("bootstrap.servers", arguments[0], "group.id", arguments[1], "max.poll.records", arguments[2]);
-        for (String jobMs : List.of(arguments).subList(4, arguments.length)) {
+        long polls = Long.parseLong(arguments[3]);
+        Duration timeout = Duration.ofMillis(Long.parseLong(arguments[4]));
+        for (String jobMs : List.of(arguments).subList(5, arguments.length)) {
             new Thread(() -> {
-                while (true) work(settings, arguments[1], Long.parseLong(arguments[3]), Long.parseLong(jobMs));
+                while (true) work(settings, arguments[1], polls, timeout, Long.parseLong(jobMs));
             }).start();
         }
     }
 
-    static void work(Map<String, Object> settings, String topic, long polls, long jobMs) {
+    static void work(Map<String, Object> settings, String topic, long polls, Duration timeout, long jobMs) {
         var text = new StringDeserializer();
         try (var consumer = new KafkaShareConsumer<>(settings, text, text)) {
             consumer.subscribe(List.of(topic));
             for (long readyMs = System.currentTimeMillis() + JOINING_MS; polls > 0; ) {
-                var records = consumer.poll(Duration.ofSeconds(1));
+                var records = consumer.poll(timeout);
                 if (System.currentTimeMillis() > readyMs) {
                     System.out.println("ready");
                     readyMs = Long.MAX_VALUE;

@@ -28,11 +28,13 @@ class Case(NamedTuple):
     jobs_ms: tuple[int, ...]
     max_records: int = 1
     polls: int = FOREVER
+    wait_ms: int = 1_000
 
 
 CASES = {
     "slow-handlers": Case((3, 3, 3), (2_400,) * 3),
     "one-slow-handler": Case((2, 2, 2), (2_400,)),
+    "short-waits": Case((2, 2, 2), (2_400,) * 3, wait_ms=2),
     "slow-polls": Case((1_500,) * 3, (4,) * 3, max_records=500),
     "unequal-speed": Case((60, 60, 60), (20, 20, 2_400)),
     "short-lived": Case((5, 5, 5), (100,), polls=1),
@@ -56,7 +58,8 @@ def run_case(trial, bootstrap, name, case, program):
     layout = [[(each + step) % NODES + 1 for step in range(NODES)] for each in range(len(case.backlog))]
     admin.create_topics([NewTopic(name, len(layout), replica_assignment=layout)])[name].result()
     configure_group(admin, name, CONFIGS)
-    workers = trial.start(name, [*program, bootstrap, name, case.max_records, case.polls, *case.jobs_ms])
+    arguments = bootstrap, name, case.max_records, case.polls, case.wait_ms, *case.jobs_ms
+    workers = trial.start(name, [*program, *arguments])
 
     def lines(word):
         return [each.split()[1:] for each in workers.output.split("\n")[:-1] if each.startswith(word)]

@@ -1,7 +1,8 @@
-"""librdkafka's share consumers of the topic GROUP: `jobs.py BOOTSTRAP GROUP MAX_RECORDS POLLS JOB_MS...`.
+"""librdkafka's share consumers of one topic: `jobs.py BOOTSTRAP GROUP MAX_RECORDS POLLS WAIT_MS JOB_MS...`.
 
-Each JOB_MS starts a worker that needs this long for a record. After POLLS polls with records, a worker closes
-its consumer and opens another. It prints `ready` once it has had time to join, and `job VALUE TIME_MS`.
+The topic has the group's name. Each JOB_MS starts a worker that needs this long for a record, and whose polls
+wait for WAIT_MS. After POLLS polls with records, a worker closes its consumer and opens another. It prints
+`ready` once it has had time to join, and `job VALUE TIME_MS`.
 """
 
 import math
@@ -21,12 +22,12 @@ def say(line):
     sys.stdout.flush()
 
 
-def work(settings, topic, polls, job_ms):
+def work(settings, topic, polls, wait_ms, job_ms):
     with ShareConsumer(settings) as consumer:
         consumer.subscribe([topic])
         ready_s = RealClock().monotonic() + JOINING_S
         while polls:
-            records = consumer.poll(1)
+            records = consumer.poll(wait_ms / 1_000)
             if RealClock().monotonic() > ready_s:
                 say("ready")
                 ready_s = math.inf
@@ -38,12 +39,12 @@ def work(settings, topic, polls, job_ms):
                 polls -= 1
 
 
-def main(bootstrap, group, max_records, polls, *jobs_ms):
+def main(bootstrap, group, max_records, polls, wait_ms, *jobs_ms):
     settings = {"bootstrap.servers": bootstrap, "group.id": group, "max.poll.records": max_records}
 
     def work_forever(job_ms):
         while True:
-            work(settings | {"log_level": 0}, group, int(polls), int(job_ms))
+            work(settings | {"log_level": 0}, group, int(polls), int(wait_ms), int(job_ms))
 
     threads = [threading.Thread(target=work_forever, args=[each]) for each in jobs_ms]
     for each in threads:

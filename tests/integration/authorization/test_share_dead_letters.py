@@ -100,6 +100,16 @@ async def test_copying_that_is_turned_on_before_a_topic_is_named_has_the_rights_
 
 
 @simulated()
+async def test_whoever_named_an_earlier_topic_needs_no_rights_on_the_next(world):
+    await prepare(world)
+    await world.allow("ann", "read topic orders", "write topic dlq.ann")
+    await alter(world, "admin", COPIES)
+    await alter(world, "ann", {DEAD_LETTER_TOPIC: "dlq.ann"})
+    await alter(world, "admin", NAMED)
+    assert (await reject(world, "orders"), await written(world)) == ("", 1)
+
+
+@simulated()
 async def test_a_later_subscription_is_copied_only_with_the_setters_right_to_read_it(world):
     await prepare(world)
     await world.allow("ann", f"write topic {TOPIC}", "read topic orders")

@@ -112,7 +112,10 @@ def setters_after(
     if not is_vouched_for(request, Destination.of(current.values), after):
         return list(current.setters) if any(after) else []
     # Naming a topic does not vouch for the copies that someone else has turned on.
-    kept = current.setters if after.copies and COPY_RECORD not in request.configs else ()
+    kept = []
+    if caller is not None and after.copies and COPY_RECORD not in request.configs:
+        caller.has_only_named = True
+        kept = [each for each in current.setters if not each.has_only_named]
     unique = {it.SerializeToString(): it for it in (caller, *request.setters, *kept) if it is not None}
     if len(unique) > MAX_SETTERS or any(len(each) > MAX_SETTER_BYTES for each in unique):
         raise InvalidRequestError(
