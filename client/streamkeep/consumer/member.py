@@ -32,7 +32,7 @@ from streamkeep.consumer.group.commits import GroupCommits, ManualCommits, Posit
 from streamkeep.consumer.group.holdings import Kind, Notice
 from streamkeep.consumer.group.loops import Outcome, ReadingTask
 from streamkeep.consumer.group.reading import GroupReading, OnNotice
-from streamkeep.consumer.group.starts import ago_ms, no_offset
+from streamkeep.consumer.group.starts import GivenStarts, ago_ms, no_offset
 from streamkeep.consumer.group.subscription import Hook, Topics, subscription_of
 from streamkeep.consumer.interceptors import intercept
 from streamkeep.consumer.metrics import ConsumerCounts, ConsumerMetrics
@@ -139,6 +139,8 @@ class Member:
         self.commits: GroupCommits | None = None
         """Set while the consumer is subscribed, or has a group and manually assigned partitions."""
         self.hooks: Mapping[Kind, Hook] = {}
+        self.given_starts: GivenStarts = {}
+        """Set it before `subscribe`."""
         self.reading_task: ReadingTask | None = None
         self._owns_client = not isinstance(bootstrap, Client)
         self._client = _client_of(bootstrap, arguments)
@@ -248,7 +250,12 @@ class Member:
         if self.group is None:
             fetcher = self._fetcher = self._fetcher or Fetcher(self._client, self.options, self._counts)
             self.group = GroupReading(
-                self._client, fetcher, self.options, self._positions(), turn_s=self._group_turn_s()
+                self._client,
+                fetcher,
+                self.options,
+                self._positions(),
+                turn_s=self._group_turn_s(),
+                given_starts=self.given_starts,
             )
             self.commits = self.group.commits
         await self.group.subscribe(subscription, self.hooks, timeout_s=self._timeout_s)

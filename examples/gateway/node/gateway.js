@@ -53,6 +53,7 @@ async function serving(open, use) {
     else if (status.code && status.details !== 'Cancelled on client') console.error(failure.message);
     if (!isStopping) await setTimeout(1000);
   }
+  setTimeout(5000, null, { ref: false }).then(() => process.exit()); // A hung handler or an open socket would keep Node running.
 }
 
 // Joins a group or a queue, and calls `use` with its records and a function that answers. When `use` ends, it leaves.

@@ -210,7 +210,12 @@ async def test_members_that_reset_together_miss_nothing_after_any_first_response
     await asyncio.gather(*map(leave, await asyncio.gather(*joining)))
 
 
-async def test_a_latest_group_reads_partitions_that_were_added_while_it_was_away(gateway, admin, topic):
+@pytest.mark.parametrize("others", [0, 1])
+async def test_a_latest_group_reads_partitions_that_were_added_while_it_was_away(
+    cluster, gateway, admin, others
+):
+    topic = cluster.topic()
+    _on_other_topics = [await gateway.join(cluster.topic(), group=topic) for _ in range(others)]
     await leave(await gateway.join(topic, group=topic, start="latest"))
     await admin.add_partitions(topic, 3)
     for partition in range(3):

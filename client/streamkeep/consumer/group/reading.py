@@ -18,7 +18,7 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.group.commits import GroupCommits, Positions
 from streamkeep.consumer.group.holdings import Holdings, Kind, Notice
-from streamkeep.consumer.group.starts import GroupStarts
+from streamkeep.consumer.group.starts import GivenStarts, GroupStarts
 from streamkeep.consumer.options import ConsumerOptions
 from streamkeep.consumer.partition_reader import BEGINNING, PartitionReader
 from streamkeep.groups.membership import AssignedPartition, Membership
@@ -62,6 +62,7 @@ class GroupReading:
         positions: Positions,
         *,
         turn_s: float,
+        given_starts: GivenStarts,
     ) -> None:
         self.until_s = NOW
         self.delivered_s: float | None = None
@@ -73,7 +74,9 @@ class GroupReading:
         self._options = options
         self._turn_s = turn_s
         self._holdings = Holdings()
-        self._starts = GroupStarts(client, options.group.group, options.group.start, options.isolation)
+        self._starts = GroupStarts(
+            client, options.group.group, options.group.start, options.isolation, given_starts
+        )
         self._session = MemberSession(client, _join_request(options), self)
         self.commits = GroupCommits(self._session, fetcher, positions, client.clock)
         self._starting: dict[TopicPartition, AssignedPartition] = {}

@@ -18,6 +18,9 @@ from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
 
+GivenStarts = Mapping[tuple[bytes, int], int]
+"""Offsets that replace the `start` option, by topic id and partition."""
+
 
 def no_offset(group: str, topic_partition: TopicPartition) -> StreamkeepError:
     """Return the error for a partition without a committed offset when the consumer has start="error"."""
@@ -38,8 +41,11 @@ class GroupStarts:
     consumer subscribed. It is then read from its beginning.
     """
 
-    def __init__(self, client: Client, group: str, start: GroupStart, isolation: Isolation) -> None:
+    def __init__(
+        self, client: Client, group: str, start: GroupStart, isolation: Isolation, given: GivenStarts
+    ) -> None:
         self._client = client
+        self._given = given
         self._group = group
         self._start = start
         self._isolation = isolation
@@ -78,6 +84,8 @@ class GroupStarts:
             known = self._partitions.setdefault(topic.topic_id, len(topic.partitions))
             if given.committed is not None:
                 found[each] = given.committed.offset
+            elif (given.topic_id, each.partition) in self._given:
+                found[each] = self._given[given.topic_id, each.partition]
             elif self._start == "earliest":
                 found[each] = BEGINNING
             elif self._is_new(each, given.topic_id, known):

@@ -65,7 +65,7 @@ class GroupRelay(Relay):
             topic_ids |= {TopicPartition(topic, n): view.topic_id for n in range(len(view.partitions))}
         offsets = StartOffsets(self._client, self._group, topic_ids)
         if self._start == "latest":
-            await offsets.begin_added_partitions()
+            self._consumer.member.given_starts = await offsets.of_added_partitions()
         await self._consumer.subscribe(self._topics, on_revoked=self._on_revoked, on_lost=self._on_lost)
         if "latest" not in (self._start, self._reset):
             return

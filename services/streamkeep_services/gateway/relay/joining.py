@@ -8,8 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from streamkeep._cluster.client import Client
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.consumer.group.starts import GivenStarts
 from streamkeep.consumer.starts import ask_offsets, find_starts
-from streamkeep.groups.offsets import CommittedOffset, commit_offsets, fetch_offsets
+from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.offsets import AtTime, OffsetQuestion
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
@@ -27,33 +29,24 @@ class StartOffsets:
         self._needed: dict[TopicPartition, range] = {}
         """The partitions that have yet to get an offset, and the offsets that count."""
 
-    async def begin_added_partitions(self) -> None:
-        """Start the partitions that were added while the group had no members where it has left off in time.
-
-        Only a group without members accepts this commit. Members notice new partitions by themselves.
-        """
+    async def of_added_partitions(self) -> GivenStarts:
+        """Start the partitions that were added while no member read their topic where the group left off."""
         stored = await self._stored()
         starts: dict[TopicPartition, AtTime] = {}
-        for topic in {each.topic for each in stored}:
+        for topic in dict.fromkeys(each.topic for each in stored):
             old = {each.partition: it.commit_time_ms for each, it in stored.items() if each.topic == topic}
-            since, count = AtTime(max(0, min(old.values()) - _UNNOTICED_MS)), max(old) + 1
-            starts |= {it: since for it in self._topic_ids if it.topic == topic and it.partition >= count}
-        if not starts:
-            return
+            oldest_ms, count = min(old.values()), max(old) + 1
+            added = [each for each in self._topic_ids if each.topic == topic and each.partition >= count]
+            if added and not await self._is_read_since(topic, oldest_ms):
+                starts |= dict.fromkeys(added, AtTime(max(0, oldest_ms - _UNNOTICED_MS)))
         found = await find_starts(self._client, starts, timeout_s=self._timeout_s, isolation="read_committed")
-        offsets = {each: CommittedOffset(offset) for each, offset in found.items()}
-        try:
-            await commit_offsets(
-                self._client,
-                self._group,
-                offsets,
-                self._topic_ids,
-                timeout_s=self._timeout_s,
-                is_from_consumer=True,
-            )
-        except StreamkeepError as error:  # The join reports any refusal that concerns it too.
-            if error.retriable:
-                raise
+        return {(self._topic_ids[each], each.partition): offset for each, offset in found.items()}
+
+    async def _is_read_since(self, topic: str, time_ms: int) -> bool:
+        """Such a member notices new partitions itself, and may still be committing a new group's starts."""
+        async with ClusterAdmin(self._client) as admin:
+            group = (await admin.describe_groups([self._group])).values_or_raise()[self._group]
+        return any(it.joined_ms <= time_ms and topic in it.subscription.topics for it in group.members)
 
     async def expect(self, *, starts: bool, resets: bool) -> None:
         """Find the partitions whose owners have yet to commit their `starts` or `resets`."""
