@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from streamctl.invocation import Folder, Invocation, local_options, pass_invocation
+from streamctl.invocation import Folder, Invocation, Seconds, local_options, pass_invocation
 from streamctl.ui.command_groups import NounGroup
 from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, ROLES, SERVICES, ClusterPlan
 
@@ -114,7 +114,7 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     ),
     _option(
         "--start-timeout",
-        type=click.IntRange(1, 86_400),
+        type=Seconds(min=1, max=86_400),
         default=30,
         show_default=True,
         metavar="SECONDS",
