@@ -10,10 +10,13 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 
+UNLISTED = {"share_dead_letters": "off"}
+"""The settings that 0.2.0 does not list, with the values that match its behavior."""
+
 
 async def values(admin):
     topics = await admin.describe_topics()
-    return {topic.name: {each.name: each.value for each in topic.settings} for topic in topics}
+    return {topic.name: UNLISTED | {each.name: each.value for each in topic.settings} for topic in topics}
 
 
 async def restart(server, admin):
