@@ -28,7 +28,7 @@ from streamkeep.producer.arguments import (
     record_size,
 )
 from streamkeep.producer.delivery import RecordMetadata
-from streamkeep.producer.due import Due, DueTimes
+from streamkeep.producer.due import Due, DueTimes, if_given
 from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
 from streamkeep.producer.job_ids import check_knowable, id_of_sent, keeps_timestamps
@@ -251,7 +251,13 @@ class Producer(Handle, Generic[K, V]):
         If Ctrl-C interrupts the wait, the record may still be delivered.
         """
         delivery = self.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
+            topic,
+            value,
+            key=key,
+            headers=headers,
+            timestamp_ms=timestamp_ms,
+            partition=partition,
+            **if_given(due),
         )
         return delivery.result()
 
@@ -550,7 +556,13 @@ class Transaction(Generic[K, V]):
         """
         self._state.check_open()
         return self._producer.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
+            topic,
+            value,
+            key=key,
+            headers=headers,
+            timestamp_ms=timestamp_ms,
+            partition=partition,
+            **if_given(due),
         )
 
     def send_and_wait(
@@ -568,7 +580,13 @@ class Transaction(Generic[K, V]):
         `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit.
         """
         delivery = self.send(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
+            topic,
+            value,
+            key=key,
+            headers=headers,
+            timestamp_ms=timestamp_ms,
+            partition=partition,
+            **if_given(due),
         )
         return delivery.result()
 
@@ -603,7 +621,13 @@ class Transaction(Generic[K, V]):
         """Buffer one record in this transaction without waiting, like `Producer.send_nowait`."""
         self._state.check_open()
         return self._producer.send_nowait(
-            topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition, due=due
+            topic,
+            value,
+            key=key,
+            headers=headers,
+            timestamp_ms=timestamp_ms,
+            partition=partition,
+            **if_given(due),
         )
 
     def send_many(
@@ -626,7 +650,7 @@ class Transaction(Generic[K, V]):
             headers=headers,
             timestamps_ms=timestamps_ms,
             partition=partition,
-            due=due,
+            **if_given(due),
         )
 
     def commit_offsets(

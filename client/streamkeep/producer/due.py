@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import repeat
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from streamkeep.producer.arguments import (
     HeadersArgument,
@@ -33,6 +33,11 @@ _MS = timedelta(milliseconds=1)
 _SECONDS_OF_OUR_TIME = range(10**9, 10**10)
 _MAX_DIGITS = 19
 _MAX_TEXT_BYTES = 40
+
+
+def if_given(due: Sequence[Due | None] | Due | None) -> dict[str, Any]:
+    """Return the argument `due` only if it is set, because a subclass's `send` may lack that parameter."""
+    return {} if due is None else {"due": due}
 
 
 class Retention(NamedTuple):
