@@ -20,7 +20,8 @@ from tests.support.processes.cluster import Cluster
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 
 RUNBOOK = MONITORING.parent / "RUNBOOK.md"
-TEXTS = (MONITORING / "alerts.yaml", MONITORING / "dashboard.json", RUNBOOK)
+REFERENCE = MONITORING.parents[1] / "docs/reference/servers.md"
+TEXTS = (MONITORING / "alerts.yaml", MONITORING / "dashboard.json", RUNBOOK, REFERENCE)
 SERIES = re.compile(r"\bstreamkeep_[a-z0-9_]+")
 NOT_METRICS = {"streamkeep_broker", "streamkeep_coordinator"}
 

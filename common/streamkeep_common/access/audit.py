@@ -1,6 +1,6 @@
 """Builds the audit log's events, which record denied requests, administrative calls and logins.
 
-docs/operations/authorization.md describes their fields.
+docs/reference/access-control.md describes their fields.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Every RPC, its row in docs/operations/authorization.md, and a harmless request for it."""
+"""Every RPC, its row in docs/reference/access-control.md, and a harmless request for it."""
 
 import importlib
 import re
@@ -8,7 +8,8 @@ from streamkeep_common.seams import StreamMethod, UnaryMethod
 from tests.support.record_batches import encode_batch
 from tests.support.source import ROOT
 
-DOCUMENT = (ROOT / "docs/operations/authorization.md").read_text()
+PAGES = ("docs/operations/authorization.md", "docs/reference/access-control.md")
+DOCUMENT = "\n".join((ROOT / page).read_text() for page in PAGES)
 
 _BY_PATH = {
     each.path: each for each in vars(methods).values() if isinstance(each, UnaryMethod | StreamMethod)

@@ -1,1 +1,1 @@
-"""The permissions that each broker RPC requires, as documented in docs/operations/authorization.md."""
+"""The permissions that each broker RPC requires, as documented in docs/reference/access-control.md."""

@@ -1,4 +1,4 @@
-"""Expands roles into ACL rules. A role is a TOML template, described in docs/operations/authorization.md."""
+"""Expands roles into ACL rules. A role is a TOML template, described in docs/reference/access-control.md."""
 
 from __future__ import annotations
 
