@@ -59,7 +59,7 @@ class Reader:
         if port:
             self._addresses[port[1]] = address
         else:  # The restarted cluster has new free ports, where the guide's has its old ones.
-            self.typist.run([STREAMCTL, "context", "add", "east", address, "--replace"])
+            self.typist.run([STREAMCTL, "context", "add", "a", address, "--replace"])
         return ""
 
     def _repeat_until_it_succeeds(self, words):
@@ -84,7 +84,7 @@ def test_the_guide_mirrors_fails_over_fails_back_and_switches_back(tmp_path):
         if reader.link is not None:
             reader.link.kill()
             reader.link.wait()
-        for cluster in ("east", "west"):
+        for cluster in ("a", "b"):
             stop = [STREAMCTL, "dev", "stop", "--data-dir", cluster]
             subprocess.run(
                 stop, cwd=tmp_path, env=reader.typist.environment(), check=False, timeout=TIMEOUT_S

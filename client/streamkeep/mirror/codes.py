@@ -1,4 +1,4 @@
-"""The kinds of finding that mirroring reports. docs/operations/disaster-recovery.md explains their codes."""
+"""The kinds of finding that mirroring reports. docs/reference/mirror-findings.md explains their codes."""
 
 from __future__ import annotations
 

@@ -564,7 +564,7 @@ class StoredFinding(_message.Message):
     END_OFFSET_FIELD_NUMBER: _builtins.int
     VALUES_FIELD_NUMBER: _builtins.int
     code: _builtins.str
-    """One of the codes in docs/operations/disaster-recovery.md."""
+    """One of the codes in docs/reference/mirror-findings.md."""
     severity: _builtins.str
     """`notice`, `warning` or `error`."""
     topic: _builtins.str

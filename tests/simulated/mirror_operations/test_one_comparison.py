@@ -249,5 +249,5 @@ def test_a_prefix_rule_of_the_destinations_own_registry_fails_no_drill():
 
 
 def test_the_runbook_explains_every_code():
-    runbook = (Path(__file__).parents[3] / "docs/operations/disaster-recovery.md").read_text()
+    runbook = (Path(__file__).parents[3] / "docs/reference/mirror-findings.md").read_text()
     assert [each for each in codes.KINDS if f"`{each}`" not in runbook] == []

@@ -11,6 +11,9 @@ DISASTER = "docs/operations/disaster-recovery.md"
 REBALANCING = "docs/operations/rebalancing.md"
 UPGRADING = "docs/operations/upgrading.md"
 
+SITES = {"a": "east", "b": "west"}
+"""The drills' names for the documents' contexts."""
+
 ONLY_LOOK = {
     *("check", "describe", "dump", "explain", "features", "find-hanging", "health", "inventory", "lag"),
     *("list", "reassignments", "show", "status", "verify", "dead"),
@@ -99,6 +102,6 @@ class Manual:
         words = []
         values = values or {}
         for word in min(found, key=lambda words: (len(values.keys() - set(words)), len(words))):
-            value = values.get(word, word)
+            value = SITES.get(word, word) if words[-1:] == ["--context"] else values.get(word, word)
             words += value if isinstance(value, list) else [str(value)]
         return words

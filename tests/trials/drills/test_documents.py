@@ -24,7 +24,6 @@ NEED_NO_DRILL = {
     (MIRRORING, "Rehearse"): "moves only a scratch topic",
     (DISASTER, "Preparing for a disaster"): "refers to the rehearsal",
     (DISASTER, "If the link lags"): "starts the link, as every drill does",
-    (UPGRADING, "Builds older than 0.1.0"): "refers to the upgrade",
     ("docs/operations/defaults.md", "Topic defaults"): "sets a default, as every shop does",
     ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
     (UPGRADING, "From 0.4.0"): "refers to the upgrade",

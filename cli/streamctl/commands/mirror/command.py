@@ -47,9 +47,9 @@ def run(invocation: Invocation, /, *, file: Path, reverse: bool, metrics_address
     """Run a link until Ctrl-C. Several processes with the same file share its partitions.
 
     \b
-    name = "east-to-west"
-    source = "east"        # a context, host:port, or kafka://host:port
-    destination = "west"
+    name = "dr"
+    source = "a"           # a context, host:port, or kafka://host:port
+    destination = "b"
     topics = ["orders", "shop.*"]
 
     Run the link near its destination. After a switchover or a failback, run it with --reverse.

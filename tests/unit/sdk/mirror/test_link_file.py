@@ -97,7 +97,7 @@ def test_wildcards_match_whole_names_but_never_what_belongs_to_one_cluster(load)
 
 
 def test_the_examples_of_the_reference_are_valid(tmp_path, monkeypatch):
-    monkeypatch.setenv("EAST_PASSWORD", "hunter2")
+    monkeypatch.setenv("MIRROR_PASSWORD", "hunter2")
     (tmp_path / "kafka-password").write_text("hunter2")
     examples = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/reference/link-file.md").read_text(), re.DOTALL)
     assert len(examples) == 3
