@@ -714,6 +714,7 @@ SHAPES: Mapping[str, Shape] = {
     "dev status": [_PROCESS],
     "dev start-process": [_PROCESS],
     "dev stop-process": [_PROCESS],
+    "dev kill-process": [_PROCESS],
 }
 
 LINES = {

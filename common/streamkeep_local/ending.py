@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable
 
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
+from streamkeep_local.failures import KillTimeoutError
 from streamkeep_local.plan import BROKER, COORDINATOR, SERVICES
 
 STOP_GRACE_S = 5.0
-KILL_WAIT_S = 5.0
+KILL_WAIT_S = 30.0  # Even a killed process needs the CPU to exit.
 
 
 async def stop_processes(
@@ -21,16 +22,21 @@ async def stop_processes(
     notify as they shut down.
 
     Processes that have not exited STOP_GRACE_S after SIGTERM are killed and returned. `announce` is called
-    for each running process just before it is signalled.
+    for each running process just before it is signalled. If one survives SIGKILL, the others are still
+    stopped before KillTimeoutError is raised.
     """
     records = [record for record in records if record.pid]
     killed: list[ProcessRecord] = []
+    failures: list[BaseException] = []
     for role in (*SERVICES, BROKER, COORDINATOR):
         group = [record for record in records if record.role == role]
         for record in filter(processes.is_alive, group):
             announce(record)
-        outcomes = await asyncio.gather(*map(_end, group))
-        killed += [record for record, was_killed in zip(group, outcomes, strict=True) if was_killed]
+        outcomes = await asyncio.gather(*map(_end, group), return_exceptions=True)
+        killed += [record for record, outcome in zip(group, outcomes, strict=True) if outcome is True]
+        failures += [outcome for outcome in outcomes if isinstance(outcome, BaseException)]
+    if failures:
+        raise failures[0]
     return killed
 
 
@@ -50,5 +56,11 @@ async def _end(record: ProcessRecord) -> bool:
 async def kill_process(record: ProcessRecord) -> None:
     """Crash a process with SIGKILL, and wait for it to exit."""
     processes.send_signal(record, signal.SIGKILL)
-    async with asyncio.timeout(KILL_WAIT_S):
-        await processes.ended(record)
+    try:
+        async with asyncio.timeout(KILL_WAIT_S):
+            await processes.ended(record)
+    except TimeoutError:
+        raise KillTimeoutError(
+            f"{record.name} (pid {record.pid}) has not exited {KILL_WAIT_S:g} s after SIGKILL; "
+            "it may be waiting for a disk"
+        ) from None

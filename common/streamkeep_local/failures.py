@@ -20,7 +20,11 @@ class LocalClusterError(Exception):
 
 
 class StartTimeoutError(LocalClusterError, TimeoutError):
-    """The cluster did not become ready in time, although it still might."""
+    """A process has stopped making progress before it became ready."""
+
+
+class KillTimeoutError(LocalClusterError, TimeoutError):
+    """A process has not exited, although it was sent SIGKILL."""
 
 
 class ClusterBusyError(LocalClusterError):

@@ -15,8 +15,6 @@ from streamkeep_local import processes, system
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.failures import LOG, LocalClusterError
 
-START_TIMEOUT_S = 30.0
-
 _TAIL_BYTES = 4096
 
 
@@ -78,11 +76,11 @@ async def _read_ready_line(ready_fd: int, log: Path, log_start: int) -> None:
     except (ValueError, TypeError):
         is_ready = False
     if not is_ready:
-        raise NotReadyError(_last_log_line(log, log_start))
+        raise NotReadyError(last_log_line(log, log_start) or "it exited without any output")
 
 
-def _last_log_line(log: Path, log_start: int) -> str:
-    """Return the last line logged after byte `log_start`, in a form suitable for an error message."""
+def last_log_line(log: Path, log_start: int) -> str:
+    """Return the last line logged after byte `log_start`, in a form for an error message, or ""."""
     try:
         with log.open("rb") as file:
             end = file.seek(0, os.SEEK_END)
@@ -90,7 +88,7 @@ def _last_log_line(log: Path, log_start: int) -> str:
             lines = file.read(_TAIL_BYTES).decode(errors="replace").strip().splitlines()
     except OSError as error:
         return str(error)
-    return _readable(lines[-1]) if lines else "it exited without any output"
+    return _readable(lines[-1]) if lines else ""
 
 
 def _readable(line: str) -> str:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from streamkeep_local import system
+from streamkeep_local.activity import Usage
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord, ProcessState
 
 _FIRST_POLL_S = 0.005
@@ -71,6 +72,11 @@ def _holds_log(record: ProcessRecord) -> bool:
     except (ProcessLookupError, PermissionError, FileNotFoundError):
         return False
     return False
+
+
+def usage_of(record: ProcessRecord) -> Usage | None:
+    """Return what a process has used so far, or None if it has exited or cannot be inspected."""
+    return system.usage(record.pid, record.start_ticks) if record.start_ticks else None
 
 
 def is_alive(record: ProcessRecord) -> bool:

@@ -15,12 +15,13 @@ from contextlib import nullcontext
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.ending import stop_processes
-from streamkeep_local.failures import LOG, ClusterBusyError, LocalClusterError, StartTimeoutError
-from streamkeep_local.launch import START_TIMEOUT_S, Launched, launch, readiness
+from streamkeep_local.failures import ClusterBusyError, LocalClusterError
+from streamkeep_local.launch import Launched, launch
 from streamkeep_local.plan import ClusterPlan, ServerPlan
 from streamkeep_local.ports import PORT_ATTEMPTS, is_port_taken, is_taken, settled, without_taken_kafka_ports
 from streamkeep_local.requirements import missing_server_extra
 from streamkeep_local.security import issue_certificates
+from streamkeep_local.starting import OnWaiting, ignore_waiting, until_ready
 from streamkeep_local.store import ClusterStore
 
 Report = Callable[[ProcessRecord, int | None], None]
@@ -36,15 +37,7 @@ class Supervisor:
     Each process is saved in the cluster's state file as soon as it is launched, before it is ready.
     """
 
-    def __init__(
-        self,
-        plan: ClusterPlan,
-        store: ClusterStore,
-        rng: random.Random,
-        *,
-        start_timeout_s: float | None = None,
-    ) -> None:
-        self._start_timeout_s = start_timeout_s or START_TIMEOUT_S
+    def __init__(self, plan: ClusterPlan, store: ClusterStore, rng: random.Random) -> None:
         self._plan = plan
         self._wanted_kafka_ports = plan.kafka_ports
         self._store = store
@@ -73,7 +66,7 @@ class Supervisor:
         """The port that was in use and so prevented the Kafka listeners from starting, or None."""
         return None if self.kafka_addresses else self._wanted_kafka_ports[0]
 
-    async def start(self) -> None:
+    async def start(self, on_waiting: OnWaiting = ignore_waiting) -> None:
         """Start all processes and wait until they are ready. On failure, stop those that were started and
         raise.
 
@@ -91,7 +84,7 @@ class Supervisor:
             self._plan = settled(without_taken_kafka_ports(wanted), self._rng)
             self._store.write_ports(self._plan.ports)
             try:
-                await self._start_in_time()
+                await self._start_all(on_waiting)
                 return
             except LocalClusterError:
                 lost = [server for server in self._plan.servers if server.name in drawn and is_taken(server)]
@@ -100,28 +93,12 @@ class Supervisor:
                     raise
                 self._plan = self._plan.with_ports(dict.fromkeys((server.name for server in lost), 0))
 
-    async def _start_in_time(self) -> None:
+    async def _start_all(self, on_waiting: OnWaiting) -> None:
         try:
-            async with asyncio.timeout(self._start_timeout_s):
-                await self._start_all()
-        except TimeoutError:
-            await self.stop()
-            logs = self._plan.servers[0].log.parent
-            raise StartTimeoutError(
-                f"the cluster was not ready within {self._start_timeout_s:.0f} s{LOG}s are in {logs}"
-            ) from None
+            await until_ready([self._launch(server) for server in self._plan.servers], on_waiting)
         except BaseException:
             await self.stop()
             raise
-
-    async def _start_all(self) -> None:
-        started = [self._launch(server) for server in self._plan.servers]
-        try:
-            async with asyncio.TaskGroup() as group:
-                for launched in started:
-                    group.create_task(readiness(launched))
-        except ExceptionGroup as failures:
-            raise failures.exceptions[0] from None
 
     def _launch(self, server: ServerPlan) -> Launched:
         return self._launch_record(
@@ -144,21 +121,14 @@ class Supervisor:
         self._store.write(self.records)
         return launched
 
-    async def add(self, record: ProcessRecord) -> None:
+    async def add(self, record: ProcessRecord, on_waiting: OnWaiting = ignore_waiting) -> None:
         """Start one more process in the running cluster, and wait until it is ready.
 
         Raises LocalClusterError if it fails, and then the cluster runs on without it.
         """
         launched = self._launch_record(record)
         try:
-            try:
-                async with asyncio.timeout(self._start_timeout_s):
-                    await readiness(launched)
-            except TimeoutError:
-                reason = (
-                    f"{record.name} was not ready within {self._start_timeout_s:.0f} s{LOG} is {record.log}"
-                )
-                raise StartTimeoutError(reason) from None
+            await until_ready([launched], on_waiting)
         except LocalClusterError:
             await stop_processes([self._records.pop(record.name)])
             self._store.write(self.records)

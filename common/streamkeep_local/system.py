@@ -13,6 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from streamkeep_local.activity import Usage
 from streamkeep_local.cluster_file import ProcessState
 
 if TYPE_CHECKING:
@@ -24,18 +25,18 @@ _TICKS_PER_S = 100
 
 def outgoing_ports() -> str:
     """Return the range of ports that the system gives to outgoing connections, as "lowest highest"."""
-    return _linux_value("net/ipv4/ip_local_port_range") or _IANA_OUTGOING_PORTS
+    return _linux_file("/proc/sys/net/ipv4/ip_local_port_range") or _IANA_OUTGOING_PORTS
 
 
 @cache
 def boot_id() -> str:
     """Return the random id that Linux assigned to this boot of the machine, or "" on other systems."""
-    return _linux_value("kernel/random/boot_id")
+    return _linux_file("/proc/sys/kernel/random/boot_id")
 
 
-def _linux_value(name: str) -> str:
+def _linux_file(path: str | Path) -> str:
     try:
-        return Path("/proc/sys", name).read_text().strip()
+        return Path(path).read_text(errors="replace").strip()
     except OSError:
         return ""
 
@@ -119,6 +120,27 @@ def process_state(pid: int, started_ticks: int) -> ProcessState:
         return ProcessState.DEAD
     is_paused = status in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
     return ProcessState.PAUSED if is_paused else ProcessState.RUNNING
+
+
+def usage(pid: int, started_ticks: int) -> Usage | None:
+    """Return what the process with this pid and start time has used, or None if there is no such process."""
+    import psutil
+
+    try:
+        times = _process(pid, started_ticks).cpu_times()
+    except psutil.Error:
+        return None
+    counters = dict(line.partition(": ")[::2] for line in _linux_file(f"/proc/{pid}/io").splitlines())
+    return Usage(times.user + times.system, int(counters.get("rchar", 0)), _has_awake_thread(pid))
+
+
+def _has_awake_thread(pid: int) -> bool:
+    """Return whether Linux shows a thread as runnable (R) or as waiting for a disk (D)."""
+    try:
+        threads = list(Path(f"/proc/{pid}/task").iterdir())
+    except OSError:
+        return False
+    return any(_linux_file(each / "stat").rpartition(") ")[2].startswith(("R", "D")) for each in threads)
 
 
 @cache

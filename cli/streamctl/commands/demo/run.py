@@ -12,6 +12,7 @@ from pathlib import Path
 
 from streamctl.commands.demo.flights import Tally, load_departures
 from streamctl.commands.demo.workload import BrokerKill, Readers, stream
+from streamctl.commands.dev.waiting import show_waiting
 from streamctl.ui.output import note
 from streamkeep import Admin, Client
 from streamkeep_common.seams import Clock
@@ -105,6 +106,7 @@ async def temporary_cluster(clock: Clock) -> AsyncIterator[Supervisor]:
 
 async def _start(supervisor: Supervisor) -> None:
     try:
-        await supervisor.start()
+        with show_waiting() as on_waiting:
+            await supervisor.start(on_waiting)
     except LocalClusterError as error:  # the logs that it names are deleted with the directory
         raise type(error)(error.reason) from error

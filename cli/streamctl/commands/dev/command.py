@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from streamctl.invocation import Folder, Invocation, Seconds, local_options, pass_invocation
+from streamctl.invocation import Folder, Invocation, local_options, pass_invocation
 from streamctl.ui.command_groups import NounGroup
 from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, ROLES, SERVICES, ClusterPlan
 
@@ -112,14 +112,6 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         help="The name or address at which those clients reach this machine.  [default: that of --listen, "
         "or 127.0.0.1 for 0.0.0.0, which suits a container's published ports]",
     ),
-    _option(
-        "--start-timeout",
-        type=Seconds(min=1, max=86_400),
-        default=30,
-        show_default=True,
-        metavar="SECONDS",
-        help="How long the servers may take to start. Raise it on a busy machine.",
-    ),
     _option("--console/--no-console", default=False, help="Also serve the web console, and open it."),
     click.option(
         "--secure",
@@ -157,6 +149,9 @@ def dev(context: click.Context, /, **options: Any) -> None:
     http://localhost:8081. The data is kept for the next start. An earlier version's data is raised to the
     highest feature level, after which that version cannot read it.
 
+    On a busy machine it waits for as long as the servers are working on their start. It gives up after 30 s
+    without progress.
+
     The servers inherit settings from the environment, such as STREAMKEEP_BROKER_*; a warning names those that
     `dev` overrides. Every option but --secure and --detach has a variable, such as STREAMKEEP_DEV_BROKERS.
     """
@@ -169,7 +164,7 @@ def dev(context: click.Context, /, **options: Any) -> None:
         for name, value in options.items()
         if context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT
     }
-    context.default_map = dict.fromkeys(("start", "status", "stop", "start-process", "stop-process"), given)
+    context.default_map = dict.fromkeys(dev.commands, given)
 
 
 @dev.command()
@@ -210,7 +205,7 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
         hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway
     )
     running = shell.run_detached if detach else shell.run_attached
-    supervisor = Supervisor(plan, store, random.SystemRandom(), start_timeout_s=options["start_timeout"])
+    supervisor = Supervisor(plan, store, random.SystemRandom())
     run(running(invocation, supervisor, store, extras))
 
 
@@ -290,3 +285,19 @@ def stop_process(invocation: Invocation, /, *, role: str, number: int, data_dir:
     from streamctl.ui.interrupts import run
 
     run(one_process.stop_process(invocation, chosen_stores(data_dir), role, number))
+
+
+@dev.command("kill-process")
+@_process_arguments
+@pass_invocation
+def kill_process(invocation: Invocation, /, *, role: str, number: int, data_dir: Path | None) -> None:
+    """Crash one process with SIGKILL, to try out a failure.
+
+    ROLE is coordinator, broker, registry or gateway. Unlike with `dev stop-process`, it hands nothing over
+    and flushes nothing. `dev start-process` starts it again.
+    """
+    from streamctl.commands.dev import one_process
+    from streamctl.contexts.dev_cluster import chosen_stores
+    from streamctl.ui.interrupts import run
+
+    run(one_process.kill_process(invocation, chosen_stores(data_dir), role, number))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from streamctl.commands.dev.addresses import is_loopback, local_host
+from streamctl.commands.dev.waiting import show_waiting
 from streamctl.contexts.dev_cluster import bootstrap_of, registry_of
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.ending import STOP_GRACE_S
@@ -61,7 +62,8 @@ async def start_gateway(
     elif not (is_loopback(hosts.listen) and is_loopback(hosts.advertised)):
         flags.append("--insecure")
     address = f"{local_host(hosts.listen)}:{http}"
-    await supervisor.add(ProcessRecord.of_service(GATEWAY, address, store.data_dir, flags))
+    with show_waiting() as on_waiting:
+        await supervisor.add(ProcessRecord.of_service(GATEWAY, address, store.data_dir, flags), on_waiting)
     store.write_ports(dict(zip(_PORT_NAMES, ports, strict=True)))
     host, logins = hosts.advertised, " Callers log in with a password, without TLS." if is_secure else ""
     return f"The gateway is at http://{host}:{http}, and for gRPC at {host}:{grpc}.{logins}"

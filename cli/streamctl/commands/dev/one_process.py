@@ -1,20 +1,21 @@
-"""`dev start-process` and `dev stop-process`: control one process while the others keep running."""
+"""`dev start-process`, `stop-process` and `kill-process`: control one process while the others run on."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 
 from streamctl.commands.dev.shell import process_fields, report_killed, restart
+from streamctl.commands.dev.waiting import show_waiting
 from streamctl.contexts.dev_cluster import is_running, remembered_store
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation
 from streamctl.ui.output import emit, note
+from streamkeep_local import ending
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord
-from streamkeep_local.ending import stop_processes
-from streamkeep_local.launch import START_TIMEOUT_S, launch, readiness
+from streamkeep_local.launch import launch
 from streamkeep_local.plan import BROKER, COORDINATOR, ROLES, SERVICES
 from streamkeep_local.processes import state_of
+from streamkeep_local.starting import until_ready
 from streamkeep_local.store import ClusterStore
 
 _NEEDED_ROLES = {COORDINATOR: (), BROKER: (COORDINATOR,), **dict.fromkeys(SERVICES, ROLES)}
@@ -55,14 +56,11 @@ async def _started(store: ClusterStore, record: ProcessRecord) -> ProcessRecord:
     launched = launch(record)
     try:
         store.replace(launched.record)
-        async with asyncio.timeout(START_TIMEOUT_S):
-            await readiness(launched)
-    except BaseException as error:
-        await stop_processes([launched.record], store.announce_stop)
+        with show_waiting() as on_waiting:
+            await until_ready([launched], on_waiting)
+    except BaseException:
+        await ending.stop_processes([launched.record], store.announce_stop)
         store.replace(record.stopped())
-        if isinstance(error, TimeoutError):
-            reason = f"{record.name} was not ready within {START_TIMEOUT_S:.0f} s; its log is {record.log}"
-            raise CommandError(reason, ExitCode.UNAVAILABLE) from None
         raise
     return launched.record
 
@@ -73,15 +71,31 @@ async def stop_process(
     """Stop a process and wait until it has exited."""
     store = _cluster(invocation, stores)
     with store.locked():
-        record = _known(store, role, number)
-        state = state_of(record)
-        if state in EXITED_STATES:
-            raise CommandError(f"{record.name} is already {state.value}")
-        report_killed(await stop_processes([record], store.announce_stop))
+        record = _alive(store, role, number)
+        report_killed(await ending.stop_processes([record], store.announce_stop))
         stopped = record.stopped()
         store.replace(stopped)
         advice = _how_to_start(store, stopped)
     _show(invocation, stopped, f"Stopped {record.name}. {advice}.")
+
+
+async def kill_process(
+    invocation: Invocation, stores: Sequence[ClusterStore], role: str, number: int
+) -> None:
+    """Send SIGKILL to a process and wait until it has exited. It is then dead, as after any other crash."""
+    store = _cluster(invocation, stores)
+    with store.locked():
+        record = _alive(store, role, number)
+        await ending.kill_process(record)
+        advice = _how_to_start(store, record)
+    _show(invocation, record, f"Killed {record.name} (pid {record.pid}). {advice}.")
+
+
+def _alive(store: ClusterStore, role: str, number: int) -> ProcessRecord:
+    record = _known(store, role, number)
+    if (state := state_of(record)) in EXITED_STATES:
+        raise CommandError(f"{record.name} is already {state.value}")
+    return record
 
 
 def _how_to_start(store: ClusterStore, record: ProcessRecord) -> str:

@@ -6,6 +6,7 @@ import random
 from dataclasses import dataclass
 
 from streamctl.commands.dev.addresses import is_loopback, local_host
+from streamctl.commands.dev.waiting import show_waiting
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import COORDINATOR_PORT, REGISTRY, Hosts, first_port
@@ -49,7 +50,8 @@ async def start_registry(
         return f"{_NONE}, because port {port} is in use; choose another with --registry-port."
     port = port or draw(set(), random.SystemRandom())
     try:
-        await supervisor.add(_record(supervisor, store, hosts, port))
+        with show_waiting() as on_waiting:
+            await supervisor.add(_record(supervisor, store, hosts, port), on_waiting)
     except LocalClusterError as error:
         return f"{_NONE}, because {error}"
     store.write_ports({_NAME: port})

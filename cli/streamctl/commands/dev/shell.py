@@ -27,6 +27,7 @@ from streamctl.commands.dev.hints import (
 )
 from streamctl.commands.dev.registry import RegistryChoice, start_registry
 from streamctl.commands.dev.tier import prepare_tier
+from streamctl.commands.dev.waiting import show_waiting
 from streamctl.contexts.dev_cluster import is_running, known_bootstrap, registry_of, running_store
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8, usage_errors
@@ -225,7 +226,8 @@ async def _start(
         reason = why_cannot_start(records, [state_of(record) for record in records], str(store.data_dir))
         if reason is not None:
             raise CommandError(reason)
-        await supervisor.start()
+        with show_waiting() as on_waiting:
+            await supervisor.start(on_waiting)
         try:
             if not is_new:
                 await upgrade(supervisor.coordinators, admin_options(store.data_dir))

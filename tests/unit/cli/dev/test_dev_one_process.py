@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from streamctl.commands.dev.one_process import start_process, stop_process
+from streamctl.commands.dev.one_process import kill_process, start_process, stop_process
 from streamctl.commands.dev.shell import show_status
 from streamctl.contexts.dev_cluster import known_bootstrap, registry_at
-from streamctl.errors import CommandError, ExitCode
+from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamctl.invocation import Invocation
 from streamkeep_local.cluster_file import ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
@@ -94,6 +94,50 @@ async def test_a_process_that_died_can_be_started(store: ClusterStore) -> None:
     assert states(store) == ["running", "running", "dead"]
     await start_process(Invocation(), [store], "broker", 1)
     assert states(store) == ["running"] * 3
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_a_killed_process_is_dead_and_can_be_started_again(store, capsys, is_paused):
+    broker = store.read()[2]
+    if is_paused:
+        os.kill(broker.pid, signal.SIGSTOP)
+    await kill_process(Invocation(output="json"), [store], "broker", 1)
+    out, err = capsys.readouterr()
+    assert (json.loads(out)["state"], json.loads(out)["pid"]) == ("dead", broker.pid)
+    assert "`streamctl dev start-process broker 1` starts it again" in err
+    assert states(store) == ["running", "running", "dead"]
+    with pytest.raises(CommandError, match="broker 1 is already dead"):
+        await kill_process(Invocation(), [store], "broker", 1)
+    await start_process(Invocation(), [store], "broker", 1)
+    assert states(store) == ["running"] * 3
+
+
+async def test_a_process_that_has_reused_the_pid_is_not_killed(store):
+    broker = store.read()[2]
+    store.replace(replace(broker, start_ticks=broker.start_ticks - 1))
+    with pytest.raises(CommandError, match="broker 1 is already dead"):
+        await kill_process(Invocation(), [store], "broker", 1)
+    store.replace(broker)
+    assert states(store) == ["running"] * 3
+
+
+async def test_only_a_process_of_a_cluster_can_be_killed(store, tmp_path):
+    for stores, problem in ([store], "no broker 2; it has 1"), ([ClusterStore(tmp_path)], "no cluster was"):
+        with pytest.raises(CommandError, match=problem) as refused:
+            await kill_process(Invocation(), stores, "broker", 2)
+        assert refused.value.exit_code == ExitCode.NOT_FOUND
+
+
+async def test_a_process_that_hangs_while_starting_is_stopped_again(store, monkeypatch):
+    monkeypatch.setattr("streamkeep_local.starting.STALL_S", 0.1)
+    monkeypatch.setattr("streamkeep_local.starting.LOOK_EVERY_S", 0.02)
+    await stop_process(Invocation(), [store], "broker", 1)
+    broker = store.read()[2]
+    store.replace(replace(broker, arguments=[*broker.arguments, "hung"]))
+    with pytest.raises(TimeoutError, match="broker 1 did not start: it has made no progress") as stalled:
+        await start_process(Invocation(), [store], "broker", 1)
+    assert as_command_error(stalled.value).exit_code == ExitCode.UNAVAILABLE
+    assert states(store) == ["running", "running", "stopped"]
 
 
 async def test_what_cannot_be_is_refused_in_words(store: ClusterStore, tmp_path: Path) -> None:
