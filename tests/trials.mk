@@ -1,5 +1,5 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
-.PHONY: soak overload failover crash disks history damage compaction groups queues later-jobs exactly-once flights streams-flights streams-soak \
+.PHONY: soak overload failover crash disks history damage compaction groups queues later-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations share-groups network
@@ -68,6 +68,9 @@ queues: setup ## Work queues while workers, hosts and leaders are killed (SCALE,
 
 later-jobs: setup ## Jobs with due times, through kills of workers and hosts and a switchover (JOBS, DURATION)
 	$(BIN)/python -m tests.trials.later_jobs $(or $(JOBS),50000) $(or $(DURATION),180)
+
+autoscaling: setup ## The programs and queries of deploy/keda, while hosts are killed; needs Prometheus
+	$(BIN)/python -m tests.trials.autoscaling
 
 groups: setup ## Three group members, of which one is killed and one paused
 	$(BIN)/python -m tests.trials.groups

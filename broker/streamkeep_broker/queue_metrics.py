@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.groups.queues.demand import count_active, count_later
 from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_common.server.metrics import Metrics
@@ -22,6 +23,10 @@ class QueueMetrics:
         self._records = metrics.gauge(
             "queue_records", "Records of the queue in each state", ("queue", "state")
         )
+        self._active = metrics.gauge(
+            "queue_active_jobs", "Jobs that are running, due, or not read yet", ("queue",)
+        )
+        self._later = metrics.gauge("queue_later_jobs", "Waiting jobs that are due later", ("queue",))
         self._outcomes = metrics.counter(
             "queue_outcomes",
             "Records by outcome, since this broker began hosting the queue",
@@ -41,7 +46,8 @@ class QueueMetrics:
         metrics.before_render(self._refresh)
 
     def _refresh(self) -> None:
-        for each in (self._records, self._outcomes, self._oldest, self._oldest_lease, self._at_limit):
+        counts = (self._records, self._active, self._later, self._outcomes)
+        for each in (*counts, self._oldest, self._oldest_lease, self._at_limit):
             each.clear()
         for queue in islice((queue for shard in self._host for queue in shard.queues), MAX_QUEUES):
             self._export(queue, self._host.clock.now_ms())
@@ -50,6 +56,9 @@ class QueueMetrics:
         info = describe_queue(queue, now_ms)
         for state in STATES:
             self._records.labels(info.queue, state).set(getattr(info, state))
+        self._later.labels(info.queue).set(later := count_later(queue, now_ms))
+        if (active := count_active(queue, info, later)) is not None:
+            self._active.labels(info.queue).set(active)
         for outcome, count in sorted(info.outcomes.items()):
             self._outcomes.labels(info.queue, outcome).inc(count)
         self._oldest.labels(info.queue).set(max(0, now_ms - (info.oldest.timestamp_ms or now_ms)) / 1000)

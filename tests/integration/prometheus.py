@@ -35,14 +35,14 @@ class Prometheus:
     """Scrapes `targets`, host:port by name, each half second. What alerts wait for before they fire is left
     out."""
 
-    def __init__(self, folder: Path, targets: Mapping[str, str]) -> None:
+    def __init__(self, folder: Path, targets: Mapping[str, str], namespace: str = NAMESPACE) -> None:
         self._program = program("prometheus")
         self._folder = folder
         self._address = reserve_address()
         rules = (MONITORING / "alerts.yaml").read_text()
         (folder / "alerts.yaml").write_text(re.sub(r"(?m)^ +for: \w+\n", "", rules))
         scraped = [
-            {"targets": [address], "labels": {"namespace": NAMESPACE, "instance": name}}
+            {"targets": [address], "labels": {"namespace": namespace, "instance": name}}
             for name, address in targets.items()
         ]
         times = {"scrape_interval": "500ms", "scrape_timeout": "500ms", "evaluation_interval": "500ms"}

@@ -161,13 +161,13 @@ def only_firing(series, *alerts):
     return scenario(series, 'group by (alertname) (ALERTS{alertstate="firing"})', expected)
 
 
-def check(folder, scenarios):
+def check(folder, scenarios, interval="1m"):
     promtool = shutil.which("promtool")
     if promtool is None:
         pytest.skip("needs promtool (Debian: apt install prometheus)")
     file = folder / "test.yaml"
     file.write_text(
-        json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": scenarios})
+        json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": interval, "tests": scenarios})
     )
     done = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
