@@ -1,5 +1,6 @@
 """A Flask shop whose orders are billed by a queue's worker. docs/guides/flask.md shows how to run it."""
 
+import atexit
 import os
 from pathlib import Path
 
@@ -35,13 +36,14 @@ app = Flask(__name__)
 app.config["SQLALCHEMY_DATABASE_URI"] = f"sqlite:///{Path('shop.db').absolute()}"
 db = SQLAlchemy(app, model_class=Base)
 producer = Producer(BOOTSTRAP, delivery_timeout_ms=10_000)
+producer.start()
+atexit.register(producer.close)
 
 
 @app.post("/orders/<int:cents>")
 def place_order(cents: int) -> tuple[dict[str, int], int]:
     db.session.add(order := Order(cents=cents))
     db.session.commit()
-    producer.start()  # Only the first call in a process does anything.
     producer.send_and_wait("orders", b"%d" % order.id)
     return {"order": order.id}, 202
 

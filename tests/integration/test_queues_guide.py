@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -18,8 +17,8 @@ from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, REMIND, PAY_ONCE, ASYNC_WORKER, PRIMES, SHOUT = (
-    blocks("docs/guides/queues.md")
+SETUP, ORDER, WORKER, COMMANDS, DEAD, DEAD_OUTPUT, REMIND, PAY_ONCE, ASYNC_WORKER, PRIMES, SHOUT = blocks(
+    "docs/guides/queues.md"
 )
 
 
@@ -30,7 +29,7 @@ def typist(tmp_path_factory):
     try:
         for line in SETUP.commands():
             typist.shell(line)
-        for program in (SHOP, WORKER, REMIND, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT):
+        for program in (ORDER, WORKER, REMIND, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT):
             typist.write(program)
         yield typist
     finally:
@@ -77,18 +76,10 @@ def new_topic(typist, name, line):
     )
 
 
-@pytest.mark.skipif(not shutil.which("curl"), reason="the guide uses curl")
-def test_the_service_and_its_workers_do_what_the_guide_says(typist, monkeypatch):
-    monkeypatch.setenv("no_proxy", "localhost")
-    serve, work = SERVERS.commands()
-    with (
-        running(typist, serve.replace("8000", "0")) as server,
-        running(typist, work) as worker,
-        running(typist, ".venv/bin/python async_worker.py") as notifier,
-    ):
-        port = first_match(server.stderr, r"running on http://127\.0\.0\.1:(\d+)")[1]
-        for line in REQUESTS.commands():
-            typist.shell(line.replace(":8000", f":{port}"))
+def test_the_sender_and_its_workers_do_what_the_guide_says(typist):
+    send, work = COMMANDS.commands()
+    with running(typist, work) as worker, running(typist, ".venv/bin/python async_worker.py") as notifier:
+        typist.shell(send)
         assert worker.stdout.readline() == "ann paid 1200 cents\n"
         assert {notifier.stdout.readline() for _ in range(2)} == {"notified ann\n", "notified bob\n"}
         first_match(worker.stderr, "is a dead letter")

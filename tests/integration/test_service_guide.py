@@ -1,4 +1,4 @@
-"""The FastAPI service in docs/guides/service.md behaves as the guide says."""
+"""The FastAPI service in docs/guides/fastapi.md behaves as the guide says."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.documents import TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, PROGRAM, SERVER, REQUESTS, OUTPUT = blocks("docs/guides/service.md")
+SETUP, PROGRAM, SERVER, REQUESTS, OUTPUT = blocks("docs/guides/fastapi.md")[:5]
 ORDERS = 300
 
 

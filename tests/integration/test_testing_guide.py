@@ -9,12 +9,12 @@ from pathlib import Path
 
 from tests.integration.foreign_suite import run_pytest
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/testing.md"
+PAGES = [Path(__file__).parents[2] / "docs" / each / "testing.md" for each in ("guides", "reference")]
 PROGRAM = re.compile(r"^```python (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 def test_the_guide_does_what_it_says(tmp_path: Path) -> None:
-    for name, text in PROGRAM.findall(GUIDE.read_text()):
+    for name, text in PROGRAM.findall("".join(each.read_text() for each in PAGES)):
         (tmp_path / name).write_text(text)
     done = run_pytest(tmp_path)
     assert "8 passed" in done.stdout, done.stdout + done.stderr

@@ -31,10 +31,15 @@ def until(condition):
 
 
 class Service:
-    """The application of a guide that begins with a set-up, a server, some requests and their output."""
+    """The application of a guide that begins with a set-up, a server, some requests and their output.
 
-    def __init__(self, guide, home, stack):
-        self._setup, self._server, self._requests, self._output = blocks(guide)[:4]
+    If `title` is given, they begin at the block with that title instead.
+    """
+
+    def __init__(self, guide, home, stack, title=None):
+        shown = blocks(guide)
+        first = [each.title for each in shown].index(title) if title else 0
+        self._setup, self._server, self._requests, self._output = shown[first : first + 4]
         self._stack, self.home, self.port = stack, home, reserve_port()
         self.typist = Typist(home)
         (home / "examples").symlink_to(ROOT / "examples")
@@ -109,9 +114,9 @@ class Load:
 
 
 @contextmanager
-def service_of(guide, home):
+def service_of(guide, home, title=None):
     with ExitStack() as stack:
-        yield Service(guide, home, stack)
+        yield Service(guide, home, stack, title)
 
 
 def kill_a_worker(process, command=""):

@@ -46,7 +46,7 @@ def test_flask_bills_exactly_the_orders_that_it_accepts_through_kills_and_a_stop
 
 def test_fastapi_counts_each_view_that_it_accepts_through_a_kill_and_a_stop(tmp_path):
     pages = [f"page-{number}" for number in range(8)]
-    with service_of("docs/guides/fastapi.md", tmp_path) as service:
+    with service_of("docs/guides/fastapi.md", tmp_path, "views") as service:
         server = service.serve(STARTED)
         service.follow_guide()
         until(lambda: all([service.ask("GET", f"/views?page={each}") == [0] for each in pages * 3]))  # noqa: C419
@@ -72,3 +72,10 @@ def test_fastapi_counts_each_view_that_it_accepts_through_a_kill_and_a_stop(tmp_
 def test_the_fastapi_guide_shows_its_example():
     (shown,) = (each.text for each in blocks("docs/guides/fastapi.md") if each.title == "service.py")
     assert shown == (ROOT / "examples/fastapi_views/service.py").read_text()
+
+
+@pytest.mark.parametrize("name", ["tasks.py", "web.py"])
+def test_the_django_guide_shows_code_of_its_example(name):
+    (shown,) = (each.text for each in blocks("docs/guides/django.md") if each.title == name)
+    example = (ROOT / "examples/django_shop" / name).read_text().splitlines()
+    assert [line for line in shown.splitlines() if line not in example] == []

@@ -1,4 +1,4 @@
-"""Follows docs/guides/gateway.md, changing only its ports."""
+"""Follows docs/guides/gateway.md and the recipes for its clients, changing only their ports."""
 
 import json
 import re
@@ -10,7 +10,8 @@ from tests.support.documents import Typist, blocks
 from tests.trials.gateway.programs import Program, wait_for
 from tests.trials.gateway.tools import NODE_MODULES, PATH, changed
 
-BLOCKS = blocks("docs/guides/gateway.md")
+_SETUP, *_STEPS = blocks("docs/guides/gateway.md")
+BLOCKS = [_SETUP, *blocks("docs/reference/gateway-clients.md"), *_STEPS]
 ENDLESS = "# until Ctrl-C"
 
 
