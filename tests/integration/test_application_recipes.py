@@ -1,5 +1,6 @@
 """The recipes for servers that fork, the outbox, and the examples in the reference of consumer groups."""
 
+import os
 import runpy
 import shlex
 import sqlite3
@@ -13,7 +14,7 @@ import pytest
 
 from streamkeep.blocking import Producer
 from streamkeep.testing import Cluster
-from tests.support.documents import TIMEOUT_S, Typist, blocks
+from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
 from tests.support.ports import reserve_port
 from tests.support.web_services import until
 from tests.trials.forks.servers import NO_UWSGI, UWSGI
@@ -78,10 +79,13 @@ def values(records):
 
 @pytest.mark.parametrize("line", SERVERS, ids=["gunicorn", "gevent", "uwsgi"])
 def test_a_web_server_stores_its_record(cluster, topic, typist, tmp_path, line):
-    if line.startswith("uwsgi"):
+    environment = typist.environment()
+    if line.startswith("uwsgi"):  # It embeds the system's Python, which does not know this environment.
+        paths = [each for each in sys.path if each.startswith((str(ROOT), sys.prefix))]
+        environment["PYTHONPATH"] = os.pathsep.join(paths)
         line = (UWSGI or pytest.skip(NO_UWSGI)) + line.removeprefix("uwsgi")
     port = reserve_port()
-    with running(line.replace("8000", str(port)), tmp_path, typist.environment()):
+    with running(line.replace("8000", str(port)), tmp_path, environment):
         assert until(lambda: status_of(port, "/home")) == 204
         assert values(cluster.wait_for_records(topic, 1, timeout_s=TIMEOUT_S)) == [b"/home"]
 
