@@ -55,6 +55,10 @@ Contexts are stored in `$XDG_CONFIG_HOME/streamkeep/streamctl.toml`, by default 
 that was added with `--danger` is shown in red, and destructive commands ask you to type its name. `--yes`
 skips the confirmation, and is required without a terminal.
 
+A cluster that `STREAMKEEP_BOOTSTRAP` selects has no context to name its schema registry. Instead,
+`STREAMCTL_REGISTRY_FILE` can name a TOML file with `schema_registry = "URL"` and the other registry options
+of `context add`, spelled with underscores. While that file is missing, there is no registry.
+
 **TLS and credentials.** Every command that connects to a cluster accepts `--tls` and the options that follow
 it above; see [TLS and authentication](../operations/security.md).
 

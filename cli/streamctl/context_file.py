@@ -101,6 +101,31 @@ def read_contexts(path: Path) -> Contexts:
         raise _broken(path, str(error)) from error
 
 
+def read_registry(path: Path) -> dict[str, str]:
+    """Read a file that has only a context's registry options. A missing file names no registry.
+
+    Raises CommandError if the file is invalid.
+    """
+    from streamkeep_common.settings.toml_file import read_toml
+
+    try:
+        options = read_toml(path)
+        for name, value in options.items():
+            if name not in REGISTRY_OPTIONS:
+                raise ValueError(f"there is no option {name!r}{did_you_mean(name, REGISTRY_OPTIONS)}")
+            if not isinstance(value, str):
+                raise ValueError(f"`{name}` is not a string")
+        if not options.get("schema_registry"):
+            raise ValueError("`schema_registry` is missing")
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise CommandError(f"{path} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise CommandError(f"{path} does not describe a schema registry: {error}") from error
+    return options
+
+
 @contextmanager
 def changing(path: Path) -> Iterator[_Change]:
     """Lock the context file, yield its contents for modification, and then write them back.

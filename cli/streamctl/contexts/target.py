@@ -8,18 +8,22 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple
 
 import click
 
-from streamctl.context_file import Context, Contexts, config_path, read_contexts
+from streamctl.context_file import Context, Contexts, config_path, read_contexts, read_registry
 from streamctl.invocation import (
     BOOTSTRAP_VARIABLE,
     CONTEXT_VARIABLE,
     DEFAULT_BOOTSTRAP,
     Invocation,
 )
+
+REGISTRY_VARIABLE = "STREAMCTL_REGISTRY_FILE"
+"""Names a file with the registry options of the cluster in BOOTSTRAP_VARIABLE, which has no context."""
 
 
 class Target(NamedTuple):
@@ -43,9 +47,12 @@ class Target(NamedTuple):
 
     @property
     def registry(self) -> Mapping[str, str]:
-        """The options of the schema registry of the context or the development cluster, if it has one."""
+        """The options of the cluster's schema registry, if one is known."""
         if self.context is not None and self.context.registry:
             return self.context.registry
+        path = os.environ.get(REGISTRY_VARIABLE) if self.source == BOOTSTRAP_VARIABLE else None
+        if path and (options := read_registry(Path(path))):
+            return options
         from streamctl.contexts.dev_cluster import registry_at
 
         return registry_at(self.bootstrap)
