@@ -31,7 +31,8 @@ image:
 # Options for all pods: `labels`, `annotations`, `nodeSelector`, `tolerations`, `affinity`, `priorityClassName`,
 # `serviceAccountName` and `securityContext`, as well as further `env`, `volumes` and `volumeMounts`. Each workload's
 # `pod` takes the same options. Its maps are merged with these, and its lists replace them. Anti-affinity terms
-# are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts.
+# are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts,
+# and so does the job `provision` with `prune`.
 # `env` follows Kubernetes' rules for `$(NAME)`, and takes no server settings other than listeners.
 # `envFrom` adds the variables of secrets or ConfigMaps, which the chart cannot check and its own override.
 # Each of `topologySpreadConstraints` replaces the chart's with the same `topologyKey`, and by default selects the
@@ -209,6 +210,9 @@ acls: []
 # in `streamctl quota set`.
 # @schema quotas
 quotas: []
+# Remove the users, ACLs and quota limits that earlier values listed and these do not, including those of components that
+# are turned off. Topics are never removed. If this is off, the log of the job `provision` names what it would remove.
+prune: false
 
 registry:
   # Run the schema registry.

@@ -38,6 +38,7 @@ spec:
         - {name: STREAMKEEP_COORDINATOR_ADVERTISED, value: "$(POD_NAME).$(POD_NAMESPACE).svc:7101"}
         - {name: STREAMKEEP_COORDINATOR_INITIAL_MEMBERS, value: "1@coordinator-1:7101"}
         - {name: STREAMKEEP_BOOTSTRAP, value: "localhost:7101"}  # for streamctl in this pod
+        - {name: STREAMCTL_REGISTRY_FILE, value: /streamctl-registry/registry.toml}
         ports:
         - {name: grpc, containerPort: 7101}
         - {name: metrics, containerPort: 7109}
@@ -55,8 +56,16 @@ spec:
         volumeMounts:
         - {name: data, mountPath: /data}
         - {name: tmp, mountPath: /tmp}
+        - {name: streamctl-registry, mountPath: /streamctl-registry, readOnly: true}
       volumes:
       - {name: tmp, emptyDir: {sizeLimit: 64Mi}}
+      # With these, streamctl in this pod uses a schema registry.
+      - name: streamctl-registry
+        projected:
+          defaultMode: 0440
+          sources:
+          - configMap: {name: streamctl-registry, optional: true}
+          - secret: {name: streamctl-registry, optional: true}
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim

@@ -12,6 +12,9 @@ acls:
 {{- with include "streamkeep.consoleRegistryUser" . }}
 - {principal: "User:{{ . }}", operations: [read, write, delete, alter], subjects: ["*"]}
 {{- end }}
+{{- with (include "streamkeep.registryUser" . | fromJson).name }}
+- {principal: "User:{{ . }}", operations: [read, write, delete, alter], subjects: ["*"]}
+{{- end }}
 {{- if .Values.connect.enabled }}
 - {principal: "User:connect", role: connect}
 {{- end }}
@@ -59,6 +62,7 @@ acls:
   "name" $name
   "namespace" .Release.Namespace
   "labels" (include "streamkeep.releaseSelector" . | fromYaml)
+  "image_name" (include "streamkeep.image" .)
   "coordinators" .Values.coordinators.count
   "brokers" .Values.brokers.count
   "volumes" .Values.brokers.storage.volumes
@@ -69,8 +73,10 @@ acls:
   "outside_secret" (.Values.outside.enabled | ternary .Values.outside.tlsSecret "")
   "outside_names" (uniq $outsideNames)
   "users" $users
+  "registry_user" (include "streamkeep.registryUser" . | fromJson | default nil)
   "acls" (concat ($components | default list) .Values.acls | default list)
   "quotas" .Values.quotas
+  "prune" (.Values.prune | default false)
   "tier_url" (.Values.tier.enabled | ternary .Values.tier.url "")
   "settings" $settings
   "topics" $topics) -}}
@@ -86,17 +92,20 @@ data:
   {{- dict "plan.json" (include "streamkeep.plan" (first .)) | toYaml | nindent 2 }}
 {{- end -}}
 
-{{/* (root, job, further metadata): an account that may read the release's claims and plan, and keep its secrets. */}}
+{{/* (root, job, further metadata): an account that may read the release's claims and plan, keep its secrets, and create its record. */}}
 {{- define "streamkeep.jobAccount" -}}
 {{- $root := first . -}}
 {{- $name := include "streamkeep.name" $root -}}
 {{- $metadata := include "streamkeep.metadata" (list $root (index . 1) (index . 1) (last .)) -}}
 {{- $plan := include "streamkeep.plan" $root | fromJson -}}
 {{- $isIssuer := eq $plan.trust "chart" -}}
-{{- $isCreator := $isIssuer -}}
+{{- $isHook := eq (index . 1) "prepare" -}}
+{{- $created := compact (list (ternary "secrets" "" $isIssuer) "configmaps") -}}
 {{- $secrets := compact (list $plan.outside_secret (ternary (print $name "-ca") "" $isIssuer)) -}}
 {{- range $plan.certificates }}{{ $secrets = append $secrets .secret }}{{ end -}}
-{{- range $plan.users }}{{ if .is_generated }}{{ $secrets = append $secrets .secret }}{{ $isCreator = true }}{{ end }}{{ end -}}
+{{- range append $plan.users $plan.registry_user | compact }}{{ if .is_generated -}}
+{{- $secrets = append $secrets .secret }}{{ $created = prepend $created "secrets" | uniq -}}
+{{- end }}{{ end -}}
 apiVersion: v1
 kind: ServiceAccount
 {{ $metadata }}
@@ -106,14 +115,12 @@ kind: Role
 {{ $metadata }}
 rules:
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
-- {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-provision]}
+- {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-provision{{ if $isHook }}, {{ $name }}-owned{{ end }}]}
 {{- with $secrets }}
 - {apiGroups: [""], resources: [secrets], verbs: [get{{ if $isIssuer }}, update{{ end }}], resourceNames: {{ toJson . }}}
 {{- end }}
-{{- if $isCreator }}
 # Kubernetes cannot restrict this verb to names.
-- {apiGroups: [""], resources: [secrets{{ if $isIssuer }}, configmaps{{ end }}], verbs: [create]}
-{{- end }}
+- {apiGroups: [""], resources: {{ toJson $created }}, verbs: [create]}
 {{- if $isIssuer }}
 - {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [{{ $name }}-ca]}
 {{- end }}
@@ -135,7 +142,11 @@ containers:
   command: [python, -u, -m, streamkeep_chart, {{ $job }}]
   workingDir: /chart
   terminationMessagePolicy: FallbackToLogsOnError
-  env: [{{ include "streamkeep.bootstrapVariable" (first .) }}]
+  env:
+  - {{ include "streamkeep.bootstrapVariable" (first .) }}
+  {{- if eq $job "provision" }}
+  - {name: STREAMKEEP_CHART_IMAGE, value: {{ include "streamkeep.image" (first .) | quote }}}
+  {{- end }}
   volumeMounts:
   - {name: program, mountPath: /chart/streamkeep_chart, readOnly: true}
   {{- range slice . 2 }}

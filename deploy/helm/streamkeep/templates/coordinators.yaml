@@ -19,6 +19,7 @@ containers:
   - {name: STREAMKEEP_COORDINATOR_ADVERTISED_FILE, value: /addresses/$(POD_NAME).grpc}
   - {name: STREAMKEEP_COORDINATOR_INITIAL_MEMBERS, value: {{ join "," $members | quote }}}
   - {name: STREAMKEEP_BOOTSTRAP, value: "localhost:7101"}
+  - {name: STREAMCTL_REGISTRY_FILE, value: /streamctl-registry/registry.toml}
   {{- if $isOutside }}
   - {name: STREAMKEEP_COORDINATOR_LISTENERS_OUTSIDE_LISTEN, value: "0.0.0.0:7111"}
   - {name: STREAMKEEP_COORDINATOR_LISTENERS_OUTSIDE_ADVERTISED_FILE, value: /addresses/$(POD_NAME).grpc-outside}
@@ -36,7 +37,15 @@ containers:
   livenessProbe: {grpc: {port: 7101}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
   readinessProbe: {grpc: {port: 7101, service: ready}, periodSeconds: 2, timeoutSeconds: 5}
   volumeMounts: {{- include "streamkeep.serverMounts" $this | nindent 2 }}
+  - {name: streamctl-registry, mountPath: /streamctl-registry, readOnly: true}
 volumes: {{- include "streamkeep.serverVolumes" $this | nindent 0 }}
+# It is mounted even without a registry, so that turning one on or off restarts no coordinator.
+- name: streamctl-registry
+  projected:
+    defaultMode: 0440
+    sources:
+    - configMap: {name: {{ include "streamkeep.name" . }}-streamctl-registry, optional: true}
+    - secret: {name: {{ include "streamkeep.name" . }}-streamctl-registry, optional: true}
 {{- end -}}
 
 {{ include "streamkeep.statefulSet" (list . "coordinator") }}

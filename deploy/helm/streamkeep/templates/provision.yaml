@@ -4,12 +4,21 @@ and the components, like an application that depends on this chart, are not read
 */ -}}
 {{- define "streamkeep.pod.provision" -}}
 {{- $sources := list -}}
-{{- range (include "streamkeep.plan" . | fromJson).users -}}
+{{- $plan := include "streamkeep.plan" . | fromJson -}}
+{{- range append $plan.users $plan.registry_user | compact -}}
 {{- $sources = append $sources (dict "secret" (dict "name" .secret "items" (list (dict "key" "password" "path" .secret)))) | uniq -}}
 {{- end -}}
 {{- $passwords := dict "name" "passwords" "projected" (dict "defaultMode" 0440 "sources" $sources) -}}
 certificate: admin
+serviceAccountName: {{ include "streamkeep.provisionAccount" . | quote }}
+automountServiceAccountToken: true
 {{ include "streamkeep.jobPod" (empty $sources | ternary (list . "provision") (list . "provision" $passwords)) }}
+{{- end -}}
+
+{{- /* Whoever can change the record decides what is pruned, so a job that prunes shares its account with no other pod. */ -}}
+{{- define "streamkeep.provisionAccount" -}}
+{{- $given := .Values.jobs.pod.serviceAccountName | default .Values.pods.serviceAccountName -}}
+{{- if and $given (not .Values.prune) }}{{ $given }}{{ else }}{{ include "streamkeep.name" . }}-provision{{ end -}}
 {{- end -}}
 
 {{- /* The hook compares new values with this plan, so it outlives the release, as the volumes do. */ -}}
@@ -20,7 +29,26 @@ certificate: admin
 {{- $suffix := print .Release.Revision $program $pod | sha256sum | trunc 8 -}}
 {{- /* Under Argo CD the revision is always 1, and a changed secret changes no manifest. So each sync replaces the Job. */ -}}
 {{- $again := dict "annotations" (dict "argocd.argoproj.io/sync-options" "Force=true,Replace=true") -}}
+{{- $name := include "streamkeep.name" . -}}
+{{- $metadata := include "streamkeep.metadata" (list . "provision" "provision") -}}
 {{ $program }}
+---
+apiVersion: v1
+kind: ServiceAccount
+{{ $metadata }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+{{ $metadata }}
+rules:
+- {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-provision]}
+- {apiGroups: [""], resources: [configmaps], verbs: [get, update], resourceNames: [{{ $name }}-owned]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+{{ $metadata }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-provision}
+subjects: [{kind: ServiceAccount, name: {{ include "streamkeep.provisionAccount" . | quote }}, namespace: {{ quote .Release.Namespace }}}]
 ---
 apiVersion: batch/v1
 kind: Job

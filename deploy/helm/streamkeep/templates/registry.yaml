@@ -1,3 +1,14 @@
+{{/* As JSON, the user as which streamctl in a coordinator's pod calls the registry, which accepts no certificates. */}}
+{{- define "streamkeep.registryUser" -}}
+{{- $name := include "streamkeep.name" . -}}
+{{- $user := dict
+  "name" (print "streamctl-registry-" (sha256sum $name | trunc 8))
+  "secret" (print $name "-streamctl-registry")
+  "is_generated" true
+  "update_password" true -}}
+{{- and .Values.registry.enabled .Values.security.enabled | ternary $user dict | toJson -}}
+{{- end -}}
+
 {{- define "streamkeep.pod.registry" -}}
 {{- $probe := printf "httpGet: {path: /, port: http%s}" (.Values.security.enabled | ternary ", scheme: HTTPS" "") -}}
 {{- $secured := list "--login" "--https-certificate-file" "/tls/tls.crt" "--https-key-file" "/tls/tls.key" -}}
@@ -27,4 +38,17 @@ spec:
   ports: [{name: http, port: 8081}]
 ---
 {{ include "streamkeep.disruptionBudget" (list . "registry") }}
+---
+# For streamctl in the coordinators' pods.
+apiVersion: v1
+kind: ConfigMap
+{{ include "streamkeep.metadata" (list . "registry" "streamctl-registry") }}
+data:
+  registry.toml: |
+    schema_registry = "http{{ if .Values.security.enabled }}s{{ end }}://{{ include "streamkeep.name" . }}-registry.{{ .Release.Namespace }}.svc:8081"
+    {{- with (include "streamkeep.registryUser" . | fromJson).name }}
+    schema_registry_ca_file = "/admin/ca.crt"
+    schema_registry_user = "{{ . }}"
+    schema_registry_password_file = "/streamctl-registry/password"
+    {{- end }}
 {{- end }}

@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from streamkeep import StreamkeepError
-from streamkeep_chart import guards, secrets
+from streamkeep_chart import guards, record, secrets
 from streamkeep_chart.kubernetes import ApiServer
-from streamkeep_chart.plan import JobError, Plan
+from streamkeep_chart.plan import JobError, Plan, ReplacedError
 from streamkeep_chart.provision import provision, until_replaced, wait_for_replicas
 from streamkeep_chart.verify import verify
 from streamkeep_common.seams.real.clock import RealClock
@@ -26,10 +26,10 @@ def read_plan() -> str:
 def run(job: str) -> None:
     text = read_plan()
     plan = Plan.parse(text)
+    namespace = ApiServer(plan.namespace)
     if job == "provision":
-        asyncio.run(
-            until_replaced(provision(plan, os.environ, Path("/passwords")), lambda: read_plan() != text)
-        )
+        work = provision(plan, os.environ, Path("/passwords"), namespace)
+        asyncio.run(until_replaced(work, lambda: read_plan() != text))
         return
     if job == "wait":
         asyncio.run(wait_for_replicas(plan, os.environ))
@@ -37,7 +37,6 @@ def run(job: str) -> None:
     if job == "test":
         asyncio.run(verify(plan, os.environ))
         return
-    namespace = ApiServer(plan.namespace)
     now = datetime.fromtimestamp(RealClock().now_ms() / 1000, UTC)
     if job == "renew":
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=False)
@@ -50,10 +49,11 @@ def run(job: str) -> None:
     if plan.trust == "chart":
         secrets.issue_certificates(plan, namespace, now, allow_new_ca=plan.allow_new_ca)
     secrets.create_passwords(plan, namespace)
+    record.create(plan, namespace)
 
 
 if __name__ == "__main__":
     try:
         run(sys.argv[1])
-    except (JobError, StreamkeepError) as error:
+    except (JobError, ReplacedError, StreamkeepError) as error:
         sys.exit(f"Error: {error}")

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import urlencode
 
-from streamkeep_chart.plan import JobError
+from streamkeep_chart.plan import JobError, Plan
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S = 30
@@ -39,7 +39,6 @@ class ApiServer:
 
     def __init__(self, namespace: str) -> None:
         self._url = f"https://kubernetes.default.svc/api/v1/namespaces/{namespace}"
-        self._trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
 
     def get(self, kind: str, name: str) -> Resource | None:
         return self._request("GET", f"{kind}/{name}", None)
@@ -55,7 +54,11 @@ class ApiServer:
             self._request("POST", kind, resource)
 
     def _request(self, method: str, path: str, body: Resource | None) -> Resource | None:
-        token = (ACCOUNT / "token").read_text(encoding="ascii")
+        try:
+            token = (ACCOUNT / "token").read_text(encoding="ascii")
+            trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+        except OSError as error:
+            raise JobError(f"the pod's service account cannot be read: {error}") from None
         request = urllib.request.Request(
             f"{self._url}/{path}",
             data=None if body is None else json.dumps(body).encode(),
@@ -63,7 +66,7 @@ class ApiServer:
             method=method,
         )
         try:
-            with urllib.request.urlopen(request, context=self._trusted, timeout=TIMEOUT_S) as response:
+            with urllib.request.urlopen(request, context=trusted, timeout=TIMEOUT_S) as response:
                 return dict(json.load(response))
         except urllib.error.HTTPError as error:
             if method == "GET" and error.code == HTTPStatus.NOT_FOUND:
@@ -72,6 +75,13 @@ class ApiServer:
             raise JobError(f"Kubernetes refused {method} {path}: {reason}") from None
         except OSError as error:
             raise JobError(f"Kubernetes' API server did not answer {method} {path}: {error}") from None
+
+
+def unmanaged(plan: Plan, name: str) -> Resource:
+    """Return a new object that is in no manifest, and so outlives the release."""
+    # Argo CD can take an object with the label `instance` for its own, and prune it for being in no manifest.
+    labels = {"app.kubernetes.io/part-of": "streamkeep", "streamkeep/cluster": plan.name}
+    return {"metadata": {"name": name, "labels": labels}}
 
 
 def secret_files(secret: Resource | None) -> dict[str, bytes]:

@@ -6,9 +6,24 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+ACL_RESOURCES = {
+    "topics": "topic",
+    "groups": "group",
+    "transactionalIds": "transactional-id",
+    "subjects": "subject",
+}
+"""The resource type for each key of an item of `acls`."""
+
 
 class JobError(Exception):
     """A job has failed or refuses a change. The message says what the user can do."""
+
+
+class ReplacedError(Exception):
+    """The job belongs to earlier values, and must stop. Unlike after a JobError, no further step runs."""
+
+    def __init__(self) -> None:
+        super().__init__("a later upgrade has replaced these values")
 
 
 @dataclass(frozen=True)
@@ -34,12 +49,14 @@ class Plan:
     """`labels` select the release's objects, and `trust` says where its CA comes from.
 
     `acls` and `quotas` have the form of the values. `settings` are those of the servers, by role.
-    `volumes` is the number for each broker.
+    `volumes` is the number for each broker. `streamctl` in a coordinator's pod calls the registry as
+    `registry_user`.
     """
 
     name: str
     namespace: str
     labels: dict[str, str]
+    image_name: str
     coordinators: int
     brokers: int
     volumes: int
@@ -50,8 +67,10 @@ class Plan:
     outside_secret: str
     outside_names: list[str]
     users: list[User]
+    registry_user: User | None
     acls: list[dict[str, Any]]
     quotas: list[dict[str, Any]]
+    prune: bool
     tier_url: str
     settings: dict[str, dict[str, str]]
     topics: dict[str, dict[str, Any]]
@@ -61,7 +80,12 @@ class Plan:
         fields = json.loads(text)
         fields["certificates"] = [Certificate(**each) for each in fields["certificates"]]
         fields["users"] = [User(**each) for each in fields["users"]]
+        fields["registry_user"] = User(**fields["registry_user"]) if fields["registry_user"] else None
         return cls(**fields)
+
+    @property
+    def all_users(self) -> list[User]:
+        return [*self.users, self.registry_user] if self.registry_user else self.users
 
     @property
     def components(self) -> set[str]:

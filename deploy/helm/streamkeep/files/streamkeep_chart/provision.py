@@ -1,7 +1,7 @@
 """Makes the cluster match the values: its servers, users, ACLs, quotas, bucket and topics.
 
-Every step can be repeated, and none deletes a topic, user, ACL or quota. A failure stops no other step,
-except where that would grant more access than the values do.
+Every step can be repeated, and none deletes a topic. A failure stops no other addition, except where that
+would grant more access than the values do, or access that is not recorded. Any failure stops pruning.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from typing import Any
 
 from streamkeep import Password, StreamkeepError
 from streamkeep_chart.connection import connect
-from streamkeep_chart.plan import JobError, Plan, User
+from streamkeep_chart.kubernetes import Namespace
+from streamkeep_chart.ownership import Login
+from streamkeep_chart.plan import ACL_RESOURCES, JobError, Plan, ReplacedError, User
+from streamkeep_chart.pruning import Pruner
 from streamkeep_common.errors import AuthenticationFailedError
 from streamkeep_common.settings import COORDINATOR_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
@@ -25,33 +28,31 @@ RETRY_S = 1
 TIMEOUT = "--timeout=120"
 ROLLOUT_TIMEOUT = "--timeout=600"
 """For commands that depend on pods which the same upgrade starts, restarts or stops."""
-ACL_RESOURCES = {
-    "topics": "topic",
-    "groups": "group",
-    "transactionalIds": "transactional-id",
-    "subjects": "subject",
-}
 
 
-async def provision(plan: Plan, environment: Mapping[str, str], passwords: Path) -> None:
-    """`passwords` has a file for each user, named as its secret. Raises JobError with all failures."""
+async def provision(
+    plan: Plan, environment: Mapping[str, str], passwords: Path, namespace: Namespace | None = None
+) -> None:
+    """`passwords` has a file for each user, named as its secret, and `namespace` the record for pruning.
+
+    Raises JobError with all failures, or ReplacedError.
+    """
     cluster = await _wait_for_brokers(plan.brokers, environment)
     failures = [
         f"broker {each.broker_id} has replicas but no pod: set brokers.count to at least {each.broker_id}"
         for each in cluster.brokers
         if each.broker_id > plan.brokers and each.replicas
     ]
-    for user in plan.users:
-        try:
-            await _apply_user(user, Password(user.name, file=passwords / user.secret), environment)
-        except (JobError, StreamkeepError, ValueError) as error:
-            failures.append(f"user {user.name}: {error}")
-    failures += await _apply_acls(plan, environment)
-    failures += await _run_all((*_declared(plan), *_membership(plan, cluster)), environment)
+    pruner = Pruner(plan, environment, namespace)
+    unclaimed = await pruner.claim()
+    failures += unclaimed or await _apply_access(plan, environment, passwords, pruner)
+    failures += await _run_all((*_bucket(plan), *_membership(plan, cluster)), environment, pruner)
     # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
     if plan.topics and not await _apply_topics(plan, environment):
         failures.append("streamctl topic apply failed; its error is above")
     failures += await quorum_faults(plan, environment)
+    if not unclaimed:
+        failures += await pruner.finish(is_all_added=not failures)
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
@@ -67,21 +68,41 @@ async def until_replaced(work: Awaitable[None], is_replaced: Callable[[], bool])
     while not (await asyncio.wait([task], timeout=RETRY_S))[0]:
         if is_replaced():
             task.cancel()
-            raise JobError("a later upgrade has replaced these values")
+            raise JobError(str(ReplacedError()))
     await task
 
 
-async def _run_all(commands: Iterable[list[str]], environment: Mapping[str, str]) -> list[str]:
-    return [
-        f"streamctl {' '.join(command)} failed; its error is above"
-        for command in commands
-        if not await streamctl(command, environment)
-    ]
+async def _run_all(
+    commands: Iterable[list[str]], environment: Mapping[str, str], pruner: Pruner
+) -> list[str]:
+    failures = []
+    for command in commands:
+        pruner.check()
+        if not await streamctl(command, environment):
+            failures.append(f"streamctl {' '.join(command)} failed; its error is above")
+    return failures
 
 
-async def _apply_acls(plan: Plan, environment: Mapping[str, str]) -> list[str]:
+async def _apply_access(
+    plan: Plan, environment: Mapping[str, str], passwords: Path, pruner: Pruner
+) -> list[str]:
+    """Add the users, ACLs and quotas, and return the failures."""
+    failures = []
+    for user in plan.all_users:
+        pruner.check()
+        try:
+            await _apply_user(user, Password(user.name, file=passwords / user.secret), environment)
+        except (JobError, StreamkeepError, ValueError) as error:
+            failures.append(f"user {user.name}: {error}")
+        else:
+            pruner.applied.add(Login(user.name))
+    failures += await _apply_acls(plan, environment, pruner)
+    return failures + await _run_all(_quotas(plan), environment, pruner)
+
+
+async def _apply_acls(plan: Plan, environment: Mapping[str, str], pruner: Pruner) -> list[str]:
     """Return the failures. Nothing is allowed before all denials are in place."""
-    failures = await _run_all((_acl_command(each) for each in plan.acls if each.get("deny")), environment)
+    failures = await _run_all((_acl_command(it) for it in plan.acls if it.get("deny")), environment, pruner)
     if plan.components:
         async with connect(environment) as admin:
             namesakes = plan.components.intersection(await admin.list_users())
@@ -91,7 +112,7 @@ async def _apply_acls(plan: Plan, environment: Mapping[str, str]) -> list[str]:
         ]
     if failures:
         return [*failures, "so no ACL that allows access was added"]
-    return await _run_all((_acl_command(each) for each in plan.acls if not each.get("deny")), environment)
+    return await _run_all((_acl_command(it) for it in plan.acls if not it.get("deny")), environment, pruner)
 
 
 async def quorum_faults(plan: Plan, environment: Mapping[str, str]) -> list[str]:
@@ -195,12 +216,14 @@ async def has_topic_defaults(plan: Plan, environment: Mapping[str, str]) -> bool
     )
 
 
-def _declared(plan: Plan) -> Iterator[list[str]]:
-    """Yield the commands for quotas and the bucket."""
+def _quotas(plan: Plan) -> Iterator[list[str]]:
     for quota in plan.quotas:
         options = {name.replace("clientId", "client-id"): value for name, value in quota.items()}
         principal = [options.pop("principal")] if "principal" in options else []
         yield ["quota", "set", *principal, *(f"--{name}={value}" for name, value in options.items()), TIMEOUT]
+
+
+def _bucket(plan: Plan) -> Iterator[list[str]]:
     if plan.tier_url:
         yield ["tier", "enable", plan.tier_url, ROLLOUT_TIMEOUT]
 

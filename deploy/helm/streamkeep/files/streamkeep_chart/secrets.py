@@ -9,7 +9,7 @@ from datetime import datetime
 from secrets import token_urlsafe
 
 from streamkeep_chart import certificates
-from streamkeep_chart.kubernetes import Namespace, Resource, secret_data, secret_files
+from streamkeep_chart.kubernetes import Namespace, secret_data, secret_files, unmanaged
 from streamkeep_chart.plan import JobError, Plan
 
 TLS = "kubernetes.io/tls"
@@ -32,7 +32,7 @@ def issue_certificates(plan: Plan, namespace: Namespace, now: datetime, *, allow
         )
     if not ca:
         ca = certificates.new_ca(f"{plan.name} CA", now)
-        namespace.save("secrets", {**_new(plan, ca_name), "type": TLS, "data": secret_data(ca)})
+        namespace.save("secrets", {**unmanaged(plan, ca_name), "type": TLS, "data": secret_data(ca)})
         print(f"Created a CA in the secret {ca_name}.")
     for each in plan.certificates:
         secret = found[each.secret]
@@ -40,22 +40,16 @@ def issue_certificates(plan: Plan, namespace: Namespace, now: datetime, *, allow
         if is_ours and certificates.is_current(secret_files(secret), each.names, now):
             continue
         data = secret_data(certificates.issue(ca, each.role, each.names, now))
-        namespace.save("secrets", {"type": TLS, **(secret or _new(plan, each.secret)), "data": data})
+        namespace.save("secrets", {"type": TLS, **(secret or unmanaged(plan, each.secret)), "data": data})
         print(f"Issued the certificate in the secret {each.secret}.")
-    published = namespace.get("configmaps", ca_name) or _new(plan, ca_name)
+    published = namespace.get("configmaps", ca_name) or unmanaged(plan, ca_name)
     if published.get("data") != (data := {"ca.crt": ca["tls.crt"].decode()}):
         namespace.save("configmaps", {**published, "data": data})
 
 
 def create_passwords(plan: Plan, namespace: Namespace) -> None:
-    for user in plan.users:
+    for user in plan.all_users:
         if user.is_generated and namespace.get("secrets", user.secret) is None:
             data = secret_data({"username": user.name.encode(), "password": token_urlsafe(24).encode()})
-            namespace.save("secrets", {**_new(plan, user.secret), "data": data})
+            namespace.save("secrets", {**unmanaged(plan, user.secret), "data": data})
             print(f"Created a password for {user.name} in the secret {user.secret}.")
-
-
-def _new(plan: Plan, name: str) -> Resource:
-    # Argo CD can take an object with the label `instance` for its own, and prune it for being in no manifest.
-    labels = {"app.kubernetes.io/part-of": "streamkeep", "streamkeep/cluster": plan.name}
-    return {"metadata": {"name": name, "labels": labels}}

@@ -31,7 +31,7 @@ async def _missing(plan: Plan, environment: Mapping[str, str]) -> list[str]:
     async with connect(environment) as admin:
         cluster = await admin.describe_cluster()
         topics = {each.name for each in await admin.list_topics()}
-        users = await admin.list_users() if plan.users else []
+        users = await admin.list_users() if plan.all_users else []
     coordinators = {each.coordinator_id for each in cluster.coordinators}
     brokers = {each.broker_id for each in cluster.brokers}
     return [
@@ -39,5 +39,5 @@ async def _missing(plan: Plan, environment: Mapping[str, str]) -> list[str]:
         *(f"broker {each}" for each in range(1, plan.brokers + 1) if each not in brokers),
         *(f"a rack for broker {it.broker_id}" for it in cluster.brokers if plan.has_racks and not it.rack),
         *(f"topic {name}" for name in plan.topics if name not in topics),
-        *(f"user {each.name}" for each in plan.users if each.name not in users),
+        *(f"user {each.name}" for each in plan.all_users if each.name not in users),
     ]

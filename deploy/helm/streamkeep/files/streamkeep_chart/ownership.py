@@ -1,0 +1,144 @@
+"""Decides which users, ACL rules and quota limits a release owns, and in which order they go. No I/O.
+
+Each function compares three sets of entries: those in the release's record, those that its values want, and
+those that the cluster has. A role counts as its rules, so one that two roles share stays with either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
+from typing import Any, NamedTuple
+
+from streamctl.commands.acl.roles import role_acls
+from streamkeep import Acl, Quota
+from streamkeep_chart.plan import ACL_RESOURCES, Plan
+
+QUOTA_LIMITS = {
+    "produce": "produce_bytes_per_s",
+    "fetch": "fetch_bytes_per_s",
+    "requests": "requests_per_s",
+    "connections": "connections",
+}
+"""The SDK's name for each limit in the values."""
+RULES_PER_REQUEST = 1_000
+
+
+class Login(NamedTuple):
+    """A user with a password."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"user {self.name}"
+
+
+class Limit(NamedTuple):
+    """One limit of a quota, whatever its value. `name` is a key of QUOTA_LIMITS."""
+
+    principal: str
+    client_id: str
+    name: str
+
+    def __str__(self) -> str:
+        client = f"client id {self.client_id!r}" if self.client_id else ""
+        return f"{self.name} quota of {' with '.join(filter(None, (self.principal, client)))}"
+
+
+Entry = Login | Acl | Limit
+Step = Login | list[Acl] | Limit
+"""What one request removes."""
+
+
+def wanted_by(plan: Plan) -> set[Entry]:
+    limits = (
+        Limit(quota.get("principal", ""), quota.get("clientId", ""), name)
+        for quota in plan.quotas
+        for name in QUOTA_LIMITS.keys() & quota.keys()
+    )
+    rules = (rule for acl in plan.acls for rule in rules_of(acl))
+    return {*(Login(each.name) for each in plan.all_users), *rules, *limits}
+
+
+def rules_of(acl: Mapping[str, Any]) -> list[Acl]:
+    """Return the rules that `streamctl acl add` makes of an item of `acls`."""
+    names = {kind: acl.get(key, []) for key, kind in ACL_RESOURCES.items()}
+    names["cluster"] = [""] if acl.get("cluster") else []
+    principal, prefix, host = acl["principal"], acl.get("prefix", False), acl.get("host", "*")
+    if "role" in acl:
+        try:
+            return role_acls(acl["role"], principal, names, prefix=prefix, host=host)
+        except ValueError:  # The command fails alike, which reports the mistake and stops pruning.
+            return []
+    return [
+        Acl(principal, operation, kind, name, prefix and kind != "cluster", acl.get("deny", False), host)
+        for kind in names
+        for name in names[kind]
+        for operation in acl["operations"]
+    ]
+
+
+def entries_of(users: Iterable[str], rules: Iterable[Acl], quotas: Iterable[Quota]) -> set[Entry]:
+    """Return the entries that a cluster's lists amount to."""
+    limits = (
+        Limit(quota.principal, quota.client_id, name)
+        for quota in quotas
+        for name, field in QUOTA_LIMITS.items()
+        if getattr(quota, field)
+    )
+    return {*map(Login, users), *rules, *limits}
+
+
+def owned(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], applied: Set[Login]) -> set[Entry]:
+    """Return the next record: all that is wanted, and what was recorded for as long as it exists.
+
+    A user who exists already is taken over only once it is `applied`, which takes its password. Otherwise,
+    correcting a clash of names in the values would delete somebody else's user.
+    """
+    strangers = {each for each in actual if isinstance(each, Login)} - applied
+    return {*(wanted - strangers), *(recorded & actual)}
+
+
+def leftovers(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], admin: str) -> list[Entry]:
+    """Return what is to be removed, in an order that grants nothing in passing.
+
+    The rules that allow `admin`, the job's own principal, are never among them.
+    """
+    found = (recorded & actual) - wanted
+    spared = {each for each in found if isinstance(each, Acl) and each.principal == admin and not each.deny}
+    return sorted(found - spared, key=lambda each: (_rank(each), each))
+
+
+def _rank(entry: Entry) -> int:
+    if isinstance(entry, Acl):
+        return 2 if entry.deny else 1
+    return 0 if isinstance(entry, Login) else 3
+
+
+def steps(ordered: Iterable[Entry]) -> list[Step]:
+    """Return the requests that remove these entries. No request has both allows and denies."""
+    found: list[Step] = []
+    for entry in ordered:
+        last = found[-1] if found else None
+        if not isinstance(entry, Acl):
+            found.append(entry)
+        elif isinstance(last, list) and last[0].deny == entry.deny and len(last) < RULES_PER_REQUEST:
+            last.append(entry)
+        else:
+            found.append([entry])
+    return found
+
+
+def report(left: Collection[Entry], recorded: Set[Entry], actual: Set[Entry]) -> Iterator[str]:
+    """Yield the lines that name the leftovers. They are the same whether or not the job goes on to prune."""
+    yield "Left over from earlier values:" if left else "Nothing is left over from earlier values."
+    yield from (f"  {each}" for each in left)
+    leaving = {f"User:{each.name}" for each in left if isinstance(each, Login)}
+    staying = (each for each in actual - set(left) if isinstance(each, Acl) and not each.deny)
+    for principal in sorted(leaving.intersection(each.principal for each in staying)):
+        yield (
+            f"Other rules allow {principal}, and stay. They apply to a certificate or a later user of that "
+            f"name: see `streamctl acl list {principal}`."
+        )
+    if others := actual - recorded:
+        users, rules, limits = (sum(isinstance(it, kind) for it in others) for kind in (Login, Acl, Limit))
+        yield f"Not recorded, so never removed: users {users}, ACL rules {rules}, quota limits {limits}."
