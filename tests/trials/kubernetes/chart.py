@@ -2,6 +2,7 @@
 
 import json
 
+from tests.trials.kubernetes import pruning
 from tests.trials.kubernetes.cluster import keep_logs, say
 from tests.trials.kubernetes.orderly import ORDERLY_S
 from tests.trials.kubernetes.releases import APPLICATION, Release, tenant_namespace
@@ -21,16 +22,28 @@ BUCKET = {
 
 def install(cluster):
     with tenant_namespace(cluster, "chart") as namespace:
-        small = {"coordinators": {"count": 1}, "brokers": {"count": 2}}
+        small = {"coordinators": {"count": 1}, "brokers": {"count": 2}, **pruning.VALUES}
         release = Release(cluster, namespace, "shop", registry={"enabled": True, "replicas": 1}, **small)
         release.apply()
         release.start_client()
         assert release.kafka_leaders() == [f"{release.name}-broker-{n}.{namespace}.svc:9092" for n in (1, 2)]
+        _check_avro(release)
+        pruning.remove_and_restore(release)
         summary = release.client.finish()
         assert summary["acked"] and not (summary["failed"] or summary["lost"] or summary["detours"]), summary
         release.check_refused("broker 2 has replicas", brokers={"count": 1})
         release.helm("test")
         say("  a namespace's admin installed the chart, and its clients verified host names")
+
+
+def _check_avro(release):
+    schema = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
+    release.streamctl("topic", "create", "orders", "--partitions=1")
+    release.streamctl("schema", "register", "orders-value", "-", "--type=avro", stdin=json.dumps(schema))
+    release.streamctl("produce", "orders", "--schema=orders-value", stdin='{"id": 7}\n')
+    assert release.streamctl("consume", "orders", "--exit-at-end", "--raw").startswith("\0")
+    assert json.loads(release.streamctl("consume", "orders", "--exit-at-end")) == {"id": 7}
+    say("  streamctl in a coordinator's pod wrote and decoded Avro")
 
 
 def operate(cluster, judge):

@@ -63,8 +63,9 @@ class Release:
     def kubectl(self, *arguments, stdin=None):
         return self.cluster.kubectl(*arguments, stdin=stdin, namespace=self.namespace)
 
-    def streamctl(self, *arguments):
-        return self.kubectl("exec", f"{self.name}-coordinator-1", "--", "streamctl", *arguments)
+    def streamctl(self, *arguments, stdin=""):
+        pod = f"{self.name}-coordinator-1"
+        return self.kubectl("exec", "-i", pod, "--", "streamctl", *arguments, stdin=stdin)
 
     def apply(self, **changes):
         """Install or upgrade it, and wait. The changes to the values stay if that succeeds."""
