@@ -42,6 +42,17 @@ def _console_options(function: F) -> F:
             help="The address that browsers use, such as a proxy's. It may have a path.",
         ),
         click.option(
+            "--logout-url",
+            metavar="URL",
+            help="With --token-header, where the proxy logs a user out, such as /oauth2/sign_out.",
+        ),
+        click.option(
+            "--token-header",
+            metavar="NAME",
+            help="Single sign-on: with --login, take each user's token from this header, such as "
+            "Authorization, and refuse every request that does not come from a --trusted-proxy.",
+        ),
+        click.option(
             "--login",
             is_flag=True,
             help="Let users log in with their own credentials. Required for any address but loopback.",

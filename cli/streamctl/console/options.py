@@ -16,6 +16,8 @@ from streamkeep_services.web.options import FrontOptions
 
 DEFAULT_PORT = 7100
 _DEFAULT_PORTS = {"http": 80, "https": 443}
+_HEADER_NAME = re.compile(r"[A-Za-z0-9_-]+")
+_LOGOUT_URL = re.compile(r"(/|https://)(?![/\\])[!-~]+")
 _ROOT = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?")
 
 
@@ -42,10 +44,15 @@ class ConsoleOptions(FrontOptions):
     """A wildcard address to listen on instead of `host`, for a development cluster that is itself open on it.
     Browsers still need the link, and must reach the console at `host`, as through a published port."""
     hsts: bool = False
+    token_header: str | None = None
+    """For single sign-on, the header in which the trusted proxies forward each user's token."""
+    logout_url: str | None = None
+    """The address at which such a proxy ends its own session."""
 
     def __post_init__(self) -> None:
         public = urlsplit(origin_of(self.public_url)) if self.public_url else None
         FrontOptions.__post_init__(self)
+        self._check_single_sign_on()
         if self.hsts and not (self.https_certificate_file or (public and public.scheme == "https")):
             raise ValueError("--hsts needs --https-certificate-file, or an https:// address in --public-url")
         if not self.login:
@@ -56,6 +63,24 @@ class ConsoleOptions(FrontOptions):
             raise ValueError("--login needs --public-url with an https:// address, to protect passwords")
         elif self.security.tls is None:
             raise ValueError("--login needs a cluster with TLS and authentication; give --ca-file or --tls")
+
+    def _check_single_sign_on(self) -> None:
+        if self.token_header is None:
+            if self.logout_url is not None:
+                raise ValueError("--logout-url needs --token-header")
+        elif not _HEADER_NAME.fullmatch(self.token_header):
+            raise ValueError("--token-header takes only the name of a header, such as Authorization")
+        elif not self.login:
+            raise ValueError("--token-header needs --login")
+        elif not self.trusted_proxies:
+            raise ValueError(
+                "--token-header needs --trusted-proxy with the address of the proxy that sends it"
+            )
+        elif self.logout_url is not None and not _LOGOUT_URL.fullmatch(self.logout_url):
+            raise ValueError(
+                f"--logout-url takes a path such as /oauth2/sign_out or an https:// address, "
+                f"not '{self.logout_url}'"
+            )
 
     @property
     def root(self) -> str:

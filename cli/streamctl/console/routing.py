@@ -126,7 +126,8 @@ async def respond(visit: Visit, handler: Handler) -> Response:
         with _audited(visit):
             return await handler(visit)
     except FAILURES as error:
-        if isinstance(error, AuthenticationFailedError) and visit.session.is_personal:
+        # With single sign-on there is no login page, and the proxy would only send the same token again.
+        if isinstance(error, AuthenticationFailedError) and visit.session.visitor is not None:
             await visit.console.sessions.end(visit.session)
             return redirect(visit, LOGIN_PATH)
         status, message = describe_failure(error)

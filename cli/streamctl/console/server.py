@@ -19,6 +19,7 @@ from streamctl.cluster import Cluster
 from streamctl.console.guard import STATIC_PREFIX, Guard
 from streamctl.console.options import DEFAULT_PORT, ConsoleOptions
 from streamctl.console.pages import NAVIGATION, SECTIONS, sql
+from streamctl.console.proxy_login import require_tokens
 from streamctl.console.rendering import environment
 from streamctl.console.routing import Endpoint, respond
 from streamctl.console.sampler import Sampler
@@ -31,6 +32,9 @@ from streamkeep_services.web.logins import UNAUTHENTICATED
 from streamkeep_services.web.serving import http_server, listen, running
 from streamkeep_services.web.visitors import Visitors
 
+_MAX_PROXIED_HEADER_BYTES = 128 << 10
+"""An authenticating proxy sends the token, and often its own cookies with several more tokens in them."""
+
 
 @asynccontextmanager
 async def serving(
@@ -39,7 +43,7 @@ async def serving(
     """Serve the console while the block runs.
 
     Each time the one-time login link is used, `on_new_link` is called with a new link. Raises CommandError if
-    the console cannot listen, or if `options.login` is set and the cluster does not authenticate clients.
+    the console cannot listen, or if `options.login` is set and the cluster cannot check users.
     """
     caller = await cluster.admin.who_am_i()
     if options.login and caller.mechanism in UNAUTHENTICATED:
@@ -50,6 +54,8 @@ async def serving(
         listener = stack.enter_context(_listen(options))
         port = listener.getsockname()[1]
         front, audit = _front(cluster, options, stack)
+        if front and options.token_header:
+            await require_tokens(front.visitors)
         origins, clock = options.origins(port), cluster.client.clock
         console = Console(
             options,
@@ -84,7 +90,7 @@ def _front(
     if options.login and audit and (tls := options.security.tls):
         # The spare place lets a login reach the limit on sessions, which may end the user's oldest.
         visitors = Visitors(options.bootstrap, tls, clock, timeout_s=timeout_s, limit=MAX_SESSIONS + 1)
-        front = Front(clock, visitors, audit)
+        front = Front(clock, visitors, audit, expects_guesses=not options.token_header)
         stack.push_async_callback(front.close)
     return front, audit
 
@@ -110,7 +116,9 @@ def _application(console: Console) -> ASGIApp:
 
 def _server(app: ASGIApp, options: ConsoleOptions) -> uvicorn.Server:
     try:
-        return http_server(app, options)
+        return http_server(
+            app, options, max_header_bytes=_MAX_PROXIED_HEADER_BYTES if options.token_header else None
+        )
     except OSError as error:
         raise CommandError(
             f"the HTTPS certificate and key cannot be loaded: {error}", ExitCode.USAGE

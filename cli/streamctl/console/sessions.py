@@ -58,13 +58,21 @@ class Session:
 
     `is_personal` means that a user logged in, and that the session holds a `visitor` with that user's
     credentials. Any other session uses the console's credentials, and never expires.
+
+    With single sign-on, each request brings its own token. The personal session then has no `cluster` and no
+    `visitor`, and `security` and `token` have the token of its latest request.
     """
 
     principal: str
-    cluster: Cluster
+    cluster: Cluster | None
     security: ClientSecurity = field(repr=False)
     is_personal: bool
     visitor: Visitor | None = None
+    forwarded: Identity | None = None
+    """With single sign-on, the user and groups that all of the session's tokens name."""
+    browser: str = field(default="", repr=False)
+    """With single sign-on, the value of the cookie."""
+    token: str = field(default="", repr=False)
     resources: AsyncExitStack = field(default_factory=AsyncExitStack)
     id: str = field(default_factory=new_token, repr=False)
     csrf_token: str = field(default_factory=new_token, repr=False)
@@ -83,7 +91,9 @@ class Session:
 
     @property
     def identity(self) -> Identity:
-        return Identity(self.principal, "link") if self.visitor is None else self.visitor.identity
+        if self.visitor is not None:
+            return self.visitor.identity
+        return self.forwarded or Identity(self.principal, "link")
 
 
 class Sessions:
@@ -117,6 +127,11 @@ class Sessions:
         if is_activity:
             session.active_s = self._clock.monotonic()
         return session
+
+    def of_browser(self, browser: str, *, is_activity: bool) -> Session | None:
+        """As `find`, for single sign-on."""
+        own = (each for each in self._open.values() if is_same_token(browser, each.browser))
+        return next(filter(None, (self.find(each.id, is_activity=is_activity) for each in own)), None)
 
     async def end(self, session: Session) -> None:
         """End a session, stop its streaming responses, and release its cluster connection, if any."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -23,11 +23,19 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
+from streamkeep import Admin, Client
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
+from streamkeep.security import Token
 from streamkeep_services.web.audit import Audit, Call
 from streamkeep_services.web.front import Front
 
 _MAX_DIGITS = 18
+
+
+def cluster_of(client: Client) -> Cluster:
+    """Wrap a user's client. `Visit.cluster` directs its warnings to the page."""
+    admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+    return Cluster(client, admin, lambda _warning: None)
 
 
 class Link(NamedTuple):
@@ -114,7 +122,24 @@ class Visit:
 
         The cluster authorizes every call made through it.
         """
-        return replace(self.session.cluster, warn=self.notes.append)
+        return replace(self.session.cluster or self.request.state.cluster, warn=self.notes.append)
+
+    @asynccontextmanager
+    async def outlasting_token(self) -> AsyncIterator[None]:
+        """With single sign-on, make `cluster` follow the session's later tokens while the block runs."""
+        session = self.session
+        if session.forwarded is None:
+            yield
+            return
+        await self.request.state.held.aclose()
+        async with Client(
+            self.console.options.bootstrap,
+            request_timeout_ms=round(self.console.cluster.client.request_timeout_s * 1_000),
+            tls=session.security.tls,
+            credentials=Token(lambda: session.token),
+        ) as client:
+            self.request.state.cluster = cluster_of(client)
+            yield
 
     @property
     def topic(self) -> str:

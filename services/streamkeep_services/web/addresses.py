@@ -39,12 +39,17 @@ def forwarded_address(peer: str, forwarded_for: str, proxies: Sequence[str]) -> 
     if (address := _parsed(peer)) is None:
         return peer
     for hop in reversed(forwarded_for.split(",")):
-        if not any(address in _network(each) for each in proxies):
+        if not is_among(str(address), proxies):
             break
         if (earlier := _parsed(hop.strip()) or _parsed(host_name(hop.strip()))) is None:
             break
         address = earlier
     return str(address)
+
+
+def is_among(peer: str, networks: Sequence[str]) -> bool:
+    address = _parsed(peer)
+    return address is not None and any(address in _network(each) for each in networks)
 
 
 def _parsed(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

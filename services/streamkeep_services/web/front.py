@@ -28,20 +28,26 @@ class Front:
     """A service asks it before every route that is not public. Its methods raise RefusalError."""
 
     def __init__(
-        self, clock: Clock, visitors: Visitors, audit: Audit, rng: random.Random | None = None
+        self,
+        clock: Clock,
+        visitors: Visitors,
+        audit: Audit,
+        rng: random.Random | None = None,
+        *,
+        expects_guesses: bool = True,
     ) -> None:
         self.visitors = visitors
         self._clock = clock
         self._audit = audit
         self._identities = Answers[Identity](clock)
-        self._attempts = LoginAttempts(clock)
+        self._attempts = LoginAttempts(clock, expects_guesses=expects_guesses)
         self._undecided: dict[asyncio.Event, str] = {}
         """The address of each counted login in progress, by the event that marks its end."""
         self._salt = (rng or random.SystemRandom()).randbytes(16)
 
     def credentials(self, authorization: str, call: Call) -> Credentials:
         """Return the credentials in an Authorization header, unchecked."""
-        with self._auditing(call, ""):
+        with self.auditing(call):
             return credentials_in(authorization)
 
     async def admit(
@@ -67,7 +73,7 @@ class Front:
             async with self._attempt(user, call.address, digest):
                 return await self._identify(credentials)
 
-        with self._auditing(call, user):
+        with self.auditing(call, user):
             return await self._identities.get(digest, ask, max_age_s=max_age_s, in_outage=in_outage)
 
     @asynccontextmanager
@@ -130,7 +136,8 @@ class Front:
             ended.set()
 
     @contextmanager
-    def _auditing(self, call: Call, user: str) -> Iterator[None]:
+    def auditing(self, call: Call, user: str = "") -> Iterator[None]:
+        """Write an audit event if the block refuses the caller."""
         try:
             yield
         except RefusalError as error:

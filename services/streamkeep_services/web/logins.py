@@ -42,10 +42,14 @@ class LoginAttempts:
 
     Repeating a wrong secret is no new guess, so it counts only against that secret. A client with a stale
     password thus locks out nobody else.
+
+    Without `expects_guesses`, every failure counts only against its secret. That is for a service behind an
+    authenticating proxy, where one user's refused tokens must not keep out the new tokens of all others.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, *, expects_guesses: bool = True) -> None:
         self._clock = clock
+        self._expects_guesses = expects_guesses
         self._window_s = clock.monotonic()
         self._counts: Counter[tuple[str, str]] = Counter()
 
@@ -58,20 +62,21 @@ class LoginAttempts:
         if self._clock.monotonic() - self._window_s >= ATTEMPT_WINDOW_S:
             self._window_s = self._clock.monotonic()
             self._counts.clear()
-        limits = _limits(user, address, digest, is_repeated=self._counts["secret", digest] > 0)
+        limits = self._limits(user, address, digest, is_repeated=self._counts["secret", digest] > 0)
         if any(self._counts[key] >= limit for key, limit in limits.items()):
             return False
         self._counts.update(limits.keys())
         return True
 
     def succeeded(self, user: str, address: str, digest: str = "") -> None:
-        limits = _limits(user, address, digest, is_repeated=self._counts["secret", digest] > 1)
+        limits = self._limits(user, address, digest, is_repeated=self._counts["secret", digest] > 1)
         self._counts -= Counter(limits.keys())
 
-
-def _limits(user: str, address: str, digest: str, *, is_repeated: bool) -> dict[tuple[str, str], int]:
-    limits = {("secret", digest): MAX_ATTEMPTS_PER_SECRET} if digest else {}
-    if not is_repeated:
-        limits |= {("all", ""): MAX_ATTEMPTS, ("address", address): MAX_ATTEMPTS_PER_ADDRESS}
-        limits |= {("user", user): MAX_ATTEMPTS_PER_USER} if user else {}
-    return limits
+    def _limits(
+        self, user: str, address: str, digest: str, *, is_repeated: bool
+    ) -> dict[tuple[str, str], int]:
+        limits = {("secret", digest): MAX_ATTEMPTS_PER_SECRET} if digest else {}
+        if self._expects_guesses and not is_repeated:
+            limits |= {("all", ""): MAX_ATTEMPTS, ("address", address): MAX_ATTEMPTS_PER_ADDRESS}
+            limits |= {("user", user): MAX_ATTEMPTS_PER_USER} if user else {}
+        return limits

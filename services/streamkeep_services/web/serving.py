@@ -15,8 +15,11 @@ from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.files import Purpose, Tls
 from streamkeep_common.tasks import start_task
+from streamkeep_services.web.addresses import is_among
 from streamkeep_services.web.options import FrontOptions
 
+FROM_PROXY = "streamkeep.from_proxy"
+"""The key in a request's scope that is true if the connection itself comes from a trusted proxy."""
 _MAX_CONNECTIONS = 1_000
 _SHUTDOWN_TIMEOUT_S = 2
 
@@ -44,11 +47,13 @@ def http_server(
     *,
     max_connections: int = _MAX_CONNECTIONS,
     shutdown_timeout_s: int = _SHUTDOWN_TIMEOUT_S,
+    max_header_bytes: int | None = None,
 ) -> uvicorn.Server:
     """Raises OSError if the certificate and key cannot be loaded."""
     config = uvicorn.Config(
         _behind_proxies(app, options) if options.trusted_proxies else app,
         http="h11",
+        h11_max_incomplete_event_size=max_header_bytes,
         ws="none",
         lifespan="off",
         log_config=None,
@@ -78,6 +83,7 @@ def _following(certificate: TlsContexts) -> ssl.SSLContext:
 def _behind_proxies(app: Callable[..., Any], options: FrontOptions) -> Callable[..., Any]:
     async def serve(scope: dict[str, Any], receive: object, send: object) -> None:
         if scope.get("client"):
+            scope[FROM_PROXY] = is_among(scope["client"][0], options.trusted_proxies)
             hops = b",".join(value for name, value in scope["headers"] if name == b"x-forwarded-for")
             scope["client"] = options.client_address(scope["client"][0], hops.decode("latin-1")), 0
         await app(scope, receive, send)

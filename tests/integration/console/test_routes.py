@@ -351,7 +351,7 @@ def test_without_login_a_link_lets_in_one_browser(cluster):
 
 def test_the_guides_account_can_sample_everything_and_its_commands_are_valid(cluster, tmp_path):
     lines = [line for block in blocks("docs/guides/console.md") for line in block.commands()]
-    calls = [shlex.split(line, comments=True)[1:] for line in lines]
+    calls = [shlex.split(line, comments=True)[1:] for line in lines if line.startswith("streamctl ")]
     for arguments in calls:
         parse(arguments)
     Streamctl(tmp_path, cluster.bootstrap)(

@@ -80,7 +80,7 @@ async def search_records(visit: Visit) -> AsyncGenerator[Update, None]:
 async def tail(visit: Visit) -> AsyncGenerator[Update, None]:
     query = _query(visit, follow=True)
     with visit.console.tails.taken():
-        async with aclosing(_run(visit, query)) as progress:
+        async with visit.outlasting_token(), aclosing(_run(visit, query)) as progress:
             async for found in progress:
                 values = _results(visit, query, found)
                 if found.rows:
@@ -262,7 +262,10 @@ def _chosen_formats(visit: Visit) -> dict[str, str]:
 
 def _run(visit: Visit, query: Query) -> AsyncGenerator[Found, None]:
     if query.is_search or query.export:
-        return search.run_isolated(query, visit.console.options.bootstrap, visit.session.security)
+        session = visit.session
+        return search.run_isolated(
+            query, visit.console.options.bootstrap, session.security, lambda: session.token
+        )
     return scanning.run(visit.cluster, query)
 
 

@@ -8,12 +8,10 @@ from http import HTTPStatus
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from streamctl.cluster import Cluster
-from streamctl.console.guard import LOGIN_PATH, cookie_name
+from streamctl.console.guard import LOGIN_PATH, LOGOUT_PATH, session_cookie, to_proxy_logout
 from streamctl.console.routing import FAILURES, Section, describe_failure
 from streamctl.console.sessions import Session
-from streamctl.console.visit import Visit
-from streamkeep import Admin
+from streamctl.console.visit import Visit, cluster_of
 from streamkeep.security import ClientSecurity, Credentials, Password, Token
 from streamkeep_services.web.front import Front
 from streamkeep_services.web.logins import MAX_USER_LENGTH
@@ -45,6 +43,8 @@ async def log_in(visit: Visit) -> Response:
     console, form = visit.console, visit.form
     if console.front is None:
         return _form(visit, 403, "this console has no login; open the link that it printed")
+    if console.options.token_header:
+        return _form(visit, 403, "this console takes logins only from its proxy")
     user, password, token = form.get("user", ""), form.get("password", ""), form.get("token", "").strip()
     if bool(token) == bool(user or password) or bool(user) != bool(password) or len(user) > MAX_USER_LENGTH:
         return _form(visit, 400, "give either a user and a password, or a token")
@@ -60,10 +60,11 @@ async def log_in(visit: Visit) -> Response:
     return _entered(visit, session)
 
 
-@section.route("POST", "/logout")
+@section.route("POST", LOGOUT_PATH)
 async def log_out(visit: Visit) -> Response:
     await visit.console.sessions.end(visit.session)
-    response = RedirectResponse(LOGIN_PATH, 303)
+    console = visit.console
+    response = to_proxy_logout(console) if console.options.token_header else RedirectResponse(LOGIN_PATH, 303)
     _set_cookie(visit, response, "", max_age=0)
     return response
 
@@ -74,8 +75,7 @@ async def _personal_session(visit: Visit, front: Front, credentials: Credentials
         visitor = await held.enter_async_context(
             front.visit(credentials, visit.call, max_age_s=0, in_outage=False)
         )
-        admin = Admin(visitor.client, request_timeout_ms=round(visitor.client.request_timeout_s * 1_000))
-        cluster = Cluster(visitor.client, admin, visit.console.cluster.warn)
+        cluster = cluster_of(visitor.client)
         security = ClientSecurity(front.visitors.tls, credentials)
         session = Session(visitor.identity.principal, cluster, security, is_personal=True, visitor=visitor)
         await visit.console.sessions.open(session)
@@ -100,15 +100,5 @@ def _entered(visit: Visit, session: Session) -> Response:
 
 
 def _set_cookie(visit: Visit, response: Response, value: str, *, max_age: int | None = None) -> None:
-    """Set the session cookie. It is sent with links from other sites, which can only show a page."""
-    origin, root = visit.request.state.origin, visit.console.options.root
-    is_secure = origin.startswith("https:")
-    response.set_cookie(
-        cookie_name(origin, root),
-        value,
-        max_age,
-        path=root or "/",
-        secure=is_secure,
-        httponly=True,
-        samesite="lax",
-    )
+    cookie = session_cookie(visit.request.state.origin, visit.console.options.root, value, max_age=max_age)
+    response.headers.append("Set-Cookie", cookie)

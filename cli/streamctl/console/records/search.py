@@ -1,14 +1,15 @@
 """Searches records in a child process, because a user's regular expression can backtrack forever.
 
 The child receives one query, and sends back its results so far or an error message. It has an almost empty
-environment, a memory limit, and only the credentials of the user who searches.
+environment, a memory limit, and only the credentials of the user who searches. With single sign-on, it also
+receives each new token of that user.
 """
 
 from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 import msgspec
@@ -19,7 +20,7 @@ from streamctl.console.records.scanning import Found, Query, run
 from streamctl.errors import CommandError, error_text
 from streamctl.sql.restricted import child_environment
 from streamkeep import Admin, Client, StreamkeepError
-from streamkeep.security import ClientSecurity
+from streamkeep.security import ClientSecurity, Token
 from streamkeep_common.platforms import limit_memory
 from streamkeep_common.seams.real.child_process import ChildProcess, ParentChannel
 
@@ -33,9 +34,13 @@ class _Job(Struct):
     query: Query
     bootstrap: str
     security: dict[str, str]
+    token: str = ""
+    """If set, the latest of several tokens, which takes the place of the credentials in `security`."""
 
 
-async def run_isolated(query: Query, bootstrap: str, security: ClientSecurity) -> AsyncGenerator[Found, None]:
+async def run_isolated(
+    query: Query, bootstrap: str, security: ClientSecurity, latest_token: Callable[[], str] = lambda: ""
+) -> AsyncGenerator[Found, None]:
     """Search for records in a child process, and yield the results so far. Raises CommandError.
 
     Closing the generator kills the child.
@@ -47,12 +52,15 @@ async def run_isolated(query: Query, bootstrap: str, security: ClientSecurity) -
         isolated=True,
     )
     try:
-        child.send(msgspec.json.encode(_Job(query, bootstrap, security.options())))
+        child.send(msgspec.json.encode(job := _Job(query, bootstrap, security.options(), latest_token())))
         while True:
             found = await _next_message(child, deadline_s)
             yield found
             if found.is_done:
                 return
+            if job.token != latest_token():
+                job.token = latest_token()
+                child.send(job.token.encode())
     finally:
         await child.close()
 
@@ -79,14 +87,16 @@ async def _work(job: _Job, parent: ParentChannel) -> None:
         job.bootstrap,
         request_timeout_ms=_REQUEST_TIMEOUT_MS,
         tls=security.tls,
-        credentials=security.credentials,
+        credentials=Token(lambda: job.token) if job.token else security.credentials,
     ) as client:
         notes: list[str] = []
         cluster = Cluster(client, Admin(client, request_timeout_ms=_REQUEST_TIMEOUT_MS), notes.append)
         async with aclosing(run(cluster, job.query)) as progress:
             async for found in progress:
-                if parent.poll(0):  # The console has exited.
-                    return
+                while parent.poll(0):
+                    if (token := parent.receive()) is None:  # The console has exited.
+                        return
+                    job.token = token.decode()
                 parent.send(msgspec.json.encode(msgspec.structs.replace(found, notes=[*found.notes, *notes])))
                 signal.alarm(TIMEOUT_S + 1)
 

@@ -8,6 +8,17 @@ const MAX_HELD_UPDATES = 20;
 const $ = (selector) => document.querySelector(selector);
 const live = $("#live");
 
+// --- Single sign-on: the proxy answers in the console's place once its own session has ended ---
+
+const proxiedSession = document.body.dataset.session;
+const redirect = proxiedSession ? "manual" : "follow";
+const LOGGED_OUT = "Your login has ended. Reload the page to log in again.";
+
+function isLoggedOut({ type, status, headers }) {
+  const isRefused = [401, 403].includes(status) && !headers.has("console-response");
+  return proxiedSession && (type === "opaqueredirect" || isRefused);
+}
+
 // --- Refreshing ---
 
 let refreshedAt = Date.now();
@@ -19,13 +30,21 @@ setInterval(() => {
 }, REFRESH_MS);
 
 document.addEventListener("htmx:config:request", ({ detail: { ctx } }) => {
+  ctx.request.redirect = redirect;
   if (ctx.sourceElement !== live) return;
+  if (proxiedSession) ctx.request.headers["Console-Session"] = proxiedSession;
   ctx.request.headers["Console-Refresh"] = live.dataset.view;
   if (live.hasAttribute("hx-select")) ctx.request.action = location.pathname + location.search;
 });
 
 document.addEventListener("htmx:before:response", (event) => {
   const { sourceElement, response } = event.detail.ctx;
+  if (isLoggedOut(response.raw)) {
+    event.preventDefault();
+    if (sourceElement !== live) showFailure(event.detail.ctx.target, LOGGED_OUT);
+    else if (!$("dialog[open]")) location.reload();
+    return;
+  }
   const isPage = response.headers.get("content-type")?.startsWith("text/html");
   if (response.status >= 400 && !response.headers.has("hx-refresh") && (!isPage || response.status === 502)) {
     event.preventDefault(); // This came from the guard or a proxy, and is not a part of the page.
@@ -180,6 +199,7 @@ async function apply({ target, html, swap }) {
 }
 
 async function readUpdates(response) {
+  if (isLoggedOut(response)) return showFailure($("#progress"), LOGGED_OUT);
   if (response.status === 401) return location.reload();
   if (!response.ok) return showFailure($("#progress"), (await response.text()).slice(0, 200));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -200,7 +220,7 @@ async function stream(form) {
   delete $("#progress").dataset.stopped;
   stop.hidden = false;
   try {
-    await readUpdates(await fetch(form.action, { method: form.method, body, headers: { "HX-Request": "true" }, signal: running.signal }));
+    await readUpdates(await fetch(form.action, { method: form.method, body, redirect, headers: { "HX-Request": "true" }, signal: running.signal }));
   } catch (error) {
     if (error.name !== "AbortError") showDisconnected();
     isStopped = true;
