@@ -38,7 +38,12 @@ from streamkeep_coordinator.metadata.tier_store import (
     deleted_folder,
     without_idle_tier_settings,
 )
-from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY, check_settings_known, is_flushed
+from streamkeep_coordinator.metadata.topic_settings import (
+    CLEANUP_POLICY,
+    check_settings_known,
+    is_flushed,
+    without_newer_defaults,
+)
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicDefaultsRequest,
@@ -156,9 +161,8 @@ def _wanted(given: Mapping[str, str], unset: Collection[str]) -> dict[str, str |
 
 def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> TopicOutcome:
     topic = find_topic(draft.image, item.name)
-    given = without_idle_tier_settings(
-        draft.image, TOPIC_SETTINGS.validate(dict(item.set)), item.kafka_configs
-    )
+    given = without_newer_defaults(draft.image, TOPIC_SETTINGS.validate(dict(item.set)))
+    given = without_idle_tier_settings(draft.image, given, item.kafka_configs)
     wanted = _wanted(given, item.unset)
     copied = defaults.copied(draft.image, internal=topic.internal)
     wanted |= {name: copied[name] for name in item.unset if name in copied and name in topic.overrides}

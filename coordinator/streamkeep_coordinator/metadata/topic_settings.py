@@ -23,6 +23,7 @@ MIN_INSYNC_REPLICAS = "min_insync_replicas"
 UNCLEAN_LEADER_ELECTION = "unclean_leader_election"
 DURABILITY = "durability"
 CLEANUP_POLICY = "cleanup_policy"
+SHARE_DEAD_LETTERS = "share_dead_letters"
 
 
 def min_insync_replicas(topic: TopicImage) -> int:
@@ -51,8 +52,18 @@ def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> No
         check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, f"{CLEANUP_POLICY}={NO_CLEANUP}")
     for name in sorted(COMPACTION_SETTINGS.intersection(settings)):
         check_level(image, COMPACTION_FEATURE_LEVEL, f"setting {name}")
-    if "share_dead_letters" in settings:
-        check_level(image, SHARE_DELIVERY_FEATURE_LEVEL, "setting share_dead_letters")
+    if SHARE_DEAD_LETTERS in settings:
+        check_level(image, SHARE_DELIVERY_FEATURE_LEVEL, f"setting {SHARE_DEAD_LETTERS}")
+
+
+def without_newer_defaults(image: ClusterImage, settings: Mapping[str, str]) -> dict[str, str]:
+    """Leave out `share_dead_letters=off` below its feature level, where an older server could not load it.
+
+    Programs that write back all the settings that they have read give it without meaning to.
+    """
+    if image.feature_level >= SHARE_DELIVERY_FEATURE_LEVEL or settings.get(SHARE_DEAD_LETTERS) != "off":
+        return dict(settings)
+    return {name: value for name, value in settings.items() if name != SHARE_DEAD_LETTERS}
 
 
 def _value(topic: TopicImage, name: str) -> str:

@@ -30,7 +30,7 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import configs_change
 from streamkeep_broker.groups.shares import calls, membership
 from streamkeep_broker.groups.shares.configs import ShareConfig, altered_configs
-from streamkeep_broker.groups.shares.letters import setters_after
+from streamkeep_broker.groups.shares.letters import setters_after, storable_configs
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     GroupLoadingError,
@@ -43,7 +43,6 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import TopicImage
 from streamkeep_common.settings import BrokerSettings
-from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord, GroupConfigsRecord
 from streamkeep_proto.v1.groups_pb2 import (
@@ -102,11 +101,9 @@ class ShareGroups:
 
     def alter_configs(self, request: AlterGroupConfigsRequest, caller: ConfigSetter) -> None:
         membership.check_level(self._topics.image)
-        if not request.configs.keys().isdisjoint(DEAD_LETTER_CONFIGS):
-            membership.check_dead_letter_level(self._topics.image)
         name, groups = request.group, self._store.groups
         current = GroupConfigsRecord(values=groups.configs.get(name), setters=groups.setters.get(name))
-        configs = altered_configs(current.values, request)
+        configs = storable_configs(self._topics.image, altered_configs(current.values, request))
         setters = setters_after(request, current, configs, caller if self._topics.is_restricted else None)
         is_same = current == GroupConfigsRecord(values=configs, setters=setters)
         changes = [] if is_same else [configs_change(name, configs, setters)]

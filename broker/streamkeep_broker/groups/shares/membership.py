@@ -17,7 +17,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 from streamkeep_common.share_groups import SHARE_PROTOCOL_TYPE
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord, GroupRecord
 
@@ -29,14 +29,6 @@ def check_level(image: ClusterImage) -> None:
     if image.feature_level < SHARE_GROUPS_FEATURE_LEVEL:
         raise UnsupportedFeatureError(
             f"share groups and group configs need feature level {SHARE_GROUPS_FEATURE_LEVEL}, and the "
-            f"cluster is at {image.feature_level}: raise it with `streamctl cluster upgrade`"
-        )
-
-
-def check_dead_letter_level(image: ClusterImage) -> None:
-    if image.feature_level < SHARE_DELIVERY_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"the dead letters of share groups need feature level {SHARE_DELIVERY_FEATURE_LEVEL}, and the "
             f"cluster is at {image.feature_level}: raise it with `streamctl cluster upgrade`"
         )
 
