@@ -77,7 +77,7 @@ class Finding:
 
     @property
     def code(self) -> str:
-        """The stable name of its kind, which the runbook explains."""
+        """The stable name of its kind, which the reference explains."""
         return self.kind.code
 
     @property
