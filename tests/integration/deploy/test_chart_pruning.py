@@ -222,6 +222,41 @@ async def test_a_listed_rule_is_taken_over_but_not_a_user_with_another_password(
     assert await shop.actual() == {Login("till")}
 
 
+async def test_a_user_from_before_the_record_is_recorded_together_with_its_denies(shop, monkeypatch):
+    async def die(*_):
+        raise asyncio.CancelledError
+
+    await shop.admin.create_user("till", "secret")
+    with monkeypatch.context() as patch, pytest.raises(asyncio.CancelledError):
+        patch.setattr(job, "streamctl", die)
+        await shop.upgrade(**TILL)
+    assert shop.recorded() == OF_TILL
+
+
+async def test_a_user_returns_only_after_its_denies(shop, monkeypatch):
+    async def and_then_check(*arguments):
+        has_succeeded = await original(*arguments)
+        actual = await shop.actual()
+        assert Login("till") not in actual or DENY in actual
+        return has_succeeded
+
+    original = job.streamctl
+    monkeypatch.setattr(job, "streamctl", and_then_check)
+    with pytest.raises(JobError, match="user till: it was not created"):
+        await shop.upgrade(users=TILL["users"], acls=[{**READ, "deny": True, "host": "10.0.0.*"}])
+    await shop.upgrade(**TILL)
+    assert await shop.actual() == OF_TILL
+
+
+async def test_a_role_that_was_added_by_hand_keeps_the_schemas_that_it_shared_with_a_listed_one(shop, capsys):
+    by_hand = rules_of({"principal": "User:bi", "role": "reader", "topics": ["a"], "groups": ["g"]})
+    await shop.admin.add_acls(by_hand)
+    await shop.upgrade(acls=[{"principal": "User:bi", "role": "writer", "topics": ["a"]}])
+    await shop.upgrade(prune=True)
+    assert await shop.actual() == set(by_hand)
+    assert "Keeping `allow User:bi read on subject 'a-value'`" in capsys.readouterr().out
+
+
 async def test_the_admin_keeps_its_access_when_its_password_is_removed(shop):
     await shop.upgrade(users=[{"name": "admin"}], security={"superUsers": ["User:admin"]})
     await shop.upgrade(prune=True)
@@ -229,13 +264,15 @@ async def test_the_admin_keeps_its_access_when_its_password_is_removed(shop):
 
 
 @pytest.mark.parametrize("kind", ["deleted", "of another cluster"])
-async def test_without_its_record_the_job_removes_nothing(shop, kind):
+async def test_without_its_record_the_job_removes_nothing_and_names_who_stays(shop, kind, capsys):
     await shop.upgrade(**TILL)
     stored = shop.namespace.objects.pop(RECORD)
     if kind != "deleted":
         shop.namespace.objects[RECORD] = record.written(stored, record.Record("another", OF_TILL))
     for _ in range(2):
         await shop.upgrade(prune=True)
+        log = capsys.readouterr().out
+        assert "never removed: the users till" in log and "never removed: ACL rules of User:till" in log
     assert (await shop.actual(), shop.recorded()) == (OF_TILL, set())
 
 
@@ -262,7 +299,7 @@ async def test_an_unusable_record_stops_only_a_job_that_prunes(shop, trouble, mo
     await upgrade()
     assert await shop.actual() == OF_TILL
     log = capsys.readouterr().out
-    assert "leftovers are unknown" in log and "Nothing is left over" not in log
+    assert "leftovers are unknown" in log and "is left over" not in log
 
 
 @pytest.mark.parametrize("change", ["create_user", "delete_user"])
@@ -276,7 +313,9 @@ async def test_a_job_changes_nothing_more_once_a_later_upgrade_has_begun(shop, c
     with pytest.raises(ReplacedError):
         await shop.upgrade(**TILL)
         await shop.upgrade(prune=True)
-    assert await shop.actual() == ({Login("till")} if change == "create_user" else OF_TILL - {Login("till")})
+    assert await shop.actual() == (
+        {DENY, Login("till")} if change == "create_user" else OF_TILL - {Login("till")}
+    )
     assert shop.recorded() == OF_TILL
 
 

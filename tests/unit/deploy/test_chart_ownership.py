@@ -91,13 +91,13 @@ def test_a_component_that_is_turned_off_leaves_its_rules_and_users():
 def test_the_report_names_the_leftovers_and_what_a_removed_user_is_still_allowed():
     recorded = {Login("a"), Limit("User:a", "c", "fetch"), Acl("User:a", "read", "topic", "x", deny=True)}
     actual = {*recorded, Acl("User:a", "read", "topic", "*")}
-    lines = list(report(leftovers(recorded, set(), actual, ADMIN), recorded, actual))
+    lines = list(report(leftovers(recorded, set(), actual, ADMIN), recorded, set(), actual))
     assert lines[1:4] == [
         "  user a",
         "  deny User:a read on topic 'x'",
         "  fetch quota of User:a with client id 'c'",
     ]
-    assert "Other rules allow User:a" in lines[4] and "users 0, ACL rules 1" in lines[5]
+    assert "Other rules allow User:a" in lines[4] and "never removed: ACL rules of User:a" in lines[5]
 
 
 @given(ENTRIES, st.text())

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from typing import Any, NamedTuple
 
-from streamctl.commands.acl.roles import role_acls
+from streamctl.commands.acl.roles import role_acls, schemas_needed_by
 from streamkeep import Acl, Quota
 from streamkeep_chart.plan import ACL_RESOURCES, Plan
 
@@ -21,6 +21,7 @@ QUOTA_LIMITS = {
 }
 """The SDK's name for each limit in the values."""
 RULES_PER_REQUEST = 1_000
+MAX_NAMES = 20
 
 
 class Login(NamedTuple):
@@ -88,23 +89,25 @@ def entries_of(users: Iterable[str], rules: Iterable[Acl], quotas: Iterable[Quot
     return {*map(Login, users), *rules, *limits}
 
 
-def owned(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], applied: Set[Login]) -> set[Entry]:
+def owned(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], proven: Set[Login]) -> set[Entry]:
     """Return the next record: all that is wanted, and what was recorded for as long as it exists.
 
-    A user who exists already is taken over only once it is `applied`, which takes its password. Otherwise,
-    correcting a clash of names in the values would delete somebody else's user.
+    A user who exists already is taken over only if its password has `proven` it to be the listed one.
+    Otherwise, correcting a clash of names in the values would delete somebody else's user.
     """
-    strangers = {each for each in actual if isinstance(each, Login)} - applied
+    strangers = {each for each in actual if isinstance(each, Login)} - proven
     return {*(wanted - strangers), *(recorded & actual)}
 
 
 def leftovers(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], admin: str) -> list[Entry]:
     """Return what is to be removed, in an order that grants nothing in passing.
 
-    The rules that allow `admin`, the job's own principal, are never among them.
+    The rules that allow `admin`, the job's own principal, are never among them. Nor is the right to read the
+    schemas of a topic that a rule added by hand allows, which `streamctl acl remove --role` keeps too.
     """
     found = (recorded & actual) - wanted
-    spared = {each for each in found if isinstance(each, Acl) and each.principal == admin and not each.deny}
+    spared = schemas_needed_by(each for each in actual - recorded - wanted if isinstance(each, Acl))
+    spared |= {each for each in found if isinstance(each, Acl) and each.principal == admin and not each.deny}
     return sorted(found - spared, key=lambda each: (_rank(each), each))
 
 
@@ -128,17 +131,33 @@ def steps(ordered: Iterable[Entry]) -> list[Step]:
     return found
 
 
-def report(left: Collection[Entry], recorded: Set[Entry], actual: Set[Entry]) -> Iterator[str]:
+def report(
+    left: Collection[Entry], recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry]
+) -> Iterator[str]:
     """Yield the lines that name the leftovers. They are the same whether or not the job goes on to prune."""
-    yield "Left over from earlier values:" if left else "Nothing is left over from earlier values."
+    yield "Left over from earlier values:" if left else "Nothing that is recorded is left over."
     yield from (f"  {each}" for each in left)
+    staying = actual - set(left)
+    for each in sorted(map(str, (staying & recorded) - wanted)):
+        yield f"Keeping `{each}`, which the job itself or a rule that was added by hand needs."
     leaving = {f"User:{each.name}" for each in left if isinstance(each, Login)}
-    staying = (each for each in actual - set(left) if isinstance(each, Acl) and not each.deny)
-    for principal in sorted(leaving.intersection(each.principal for each in staying)):
+    allowed = (each.principal for each in staying if isinstance(each, Acl) and not each.deny)
+    for principal in sorted(leaving.intersection(allowed)):
         yield (
             f"Other rules allow {principal}, and stay. They apply to a certificate or a later user of that "
             f"name: see `streamctl acl list {principal}`."
         )
-    if others := actual - recorded:
-        users, rules, limits = (sum(isinstance(it, kind) for it in others) for kind in (Login, Acl, Limit))
-        yield f"Not recorded, so never removed: users {users}, ACL rules {rules}, quota limits {limits}."
+    yield from _unrecorded(actual - recorded)
+
+
+def _unrecorded(entries: Set[Entry]) -> Iterator[str]:
+    """The job cannot tell what was added by hand from what left the values before there was a record."""
+    for what, noun, names in (
+        ("the users", "user", {it.name for it in entries if isinstance(it, Login)}),
+        ("ACL rules of", "acl", {it.principal for it in entries if isinstance(it, Acl)}),
+        ("quotas of", "quota", {it.principal or it.client_id for it in entries if isinstance(it, Limit)}),
+    ):
+        if names:
+            more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+            shown = ", ".join(sorted(names)[:MAX_NAMES])
+            yield f"Not recorded, so never removed: {what} {shown}{more}. See `streamctl {noun} list`."

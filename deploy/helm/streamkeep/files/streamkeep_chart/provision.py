@@ -44,8 +44,9 @@ async def provision(
         if each.broker_id > plan.brokers and each.replicas
     ]
     pruner = Pruner(plan, environment, namespace)
-    unclaimed = await pruner.claim()
-    failures += unclaimed or await _apply_access(plan, environment, passwords, pruner)
+    verbs, refusals = await _compare_users(plan, environment, passwords)
+    unclaimed = await pruner.claim({Login(each.name) for each in verbs})
+    failures += refusals + (unclaimed or await _apply_access(plan, verbs, environment, passwords, pruner))
     failures += await _run_all((*_bucket(plan), *_membership(plan, cluster)), environment, pruner)
     # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
     if plan.topics and not await _apply_topics(plan, environment):
@@ -84,35 +85,39 @@ async def _run_all(
 
 
 async def _apply_access(
-    plan: Plan, environment: Mapping[str, str], passwords: Path, pruner: Pruner
+    plan: Plan, verbs: Mapping[User, str], environment: Mapping[str, str], passwords: Path, pruner: Pruner
 ) -> list[str]:
-    """Add the users, ACLs and quotas, and return the failures."""
+    """Add the users, ACLs and quotas, and return the failures.
+
+    No user is created and nothing is allowed before all denials are in place, because a rule for `User:*`
+    applies to a user as soon as it exists.
+    """
+    denials = await _run_all((_acl_command(it) for it in plan.acls if it.get("deny")), environment, pruner)
     failures = []
-    for user in plan.all_users:
+    for user, verb in verbs.items():
         pruner.check()
-        try:
-            await _apply_user(user, Password(user.name, file=passwords / user.secret), environment)
-        except (JobError, StreamkeepError, ValueError) as error:
-            failures.append(f"user {user.name}: {error}")
-        else:
-            pruner.applied.add(Login(user.name))
-    failures += await _apply_acls(plan, environment, pruner)
+        command = ["user", verb, f"--new-password-file={passwords / user.secret}", TIMEOUT, "--", user.name]
+        if verb == "create" and denials:
+            failures.append(f"user {user.name}: it was not created, because an ACL that denies access failed")
+        elif verb and not await streamctl(command, environment):
+            failures.append(f"user {user.name}: `user {verb}` failed; its error is above")
+    if obstacles := denials + await _namesakes(plan, environment):
+        failures += [*obstacles, "so no ACL that allows access was added"]
+    else:
+        allows = (_acl_command(each) for each in plan.acls if not each.get("deny"))
+        failures += await _run_all(allows, environment, pruner)
     return failures + await _run_all(_quotas(plan), environment, pruner)
 
 
-async def _apply_acls(plan: Plan, environment: Mapping[str, str], pruner: Pruner) -> list[str]:
-    """Return the failures. Nothing is allowed before all denials are in place."""
-    failures = await _run_all((_acl_command(it) for it in plan.acls if it.get("deny")), environment, pruner)
-    if plan.components:
-        async with connect(environment) as admin:
-            namesakes = plan.components.intersection(await admin.list_users())
-        failures += [
-            f"the user {name} would get the rights of the component. Run: {plan.streamctl} user delete {name}"
-            for name in sorted(namesakes)
-        ]
-    if failures:
-        return [*failures, "so no ACL that allows access was added"]
-    return await _run_all((_acl_command(it) for it in plan.acls if not it.get("deny")), environment, pruner)
+async def _namesakes(plan: Plan, environment: Mapping[str, str]) -> list[str]:
+    if not plan.components:
+        return []
+    async with connect(environment) as admin:
+        names = plan.components.intersection(await admin.list_users())
+    return [
+        f"the user {name} would get the rights of the component. Run: {plan.streamctl} user delete {name}"
+        for name in sorted(names)
+    ]
 
 
 async def quorum_faults(plan: Plan, environment: Mapping[str, str]) -> list[str]:
@@ -157,21 +162,32 @@ async def _wait_for_brokers(count: int, environment: Mapping[str, str]) -> Descr
         await asyncio.sleep(RETRY_S)
 
 
-async def _apply_user(user: User, password: Password, environment: Mapping[str, str]) -> None:
+async def _compare_users(
+    plan: Plan, environment: Mapping[str, str], passwords: Path
+) -> tuple[dict[User, str], list[str]]:
+    """Return the verb of `streamctl user` that each user needs, if any, and failures for the others."""
+    verbs, failures = {}, []
+    for user in plan.all_users:
+        try:
+            verbs[user] = await _verb_for(
+                user, Password(user.name, file=passwords / user.secret), environment
+            )
+        except (JobError, StreamkeepError, ValueError) as error:
+            failures.append(f"user {user.name}: {error}")
+    return verbs, failures
+
+
+async def _verb_for(user: User, password: Password, environment: Mapping[str, str]) -> str:
     if not await _exists(user, environment):
-        verb = "create"
-    elif await _is_accepted(password, environment):
-        return  # Setting the same password again would disconnect the user's clients.
-    elif user.update_password:
-        verb = "set-password"
-    else:
-        raise JobError(
-            f"its password differs from the one in the secret {user.secret}, and was left unchanged. "
-            "Correct the secret, or set updatePassword: true for this user"
-        )
-    command = ["user", verb, f"--new-password-file={password.file}", TIMEOUT, "--", user.name]
-    if not await streamctl(command, environment):
-        raise JobError(f"`user {verb}` failed; its error is above")
+        return "create"
+    if await _is_accepted(password, environment):
+        return ""  # Setting the same password again would disconnect the user's clients.
+    if user.update_password:
+        return "set-password"
+    raise JobError(
+        f"its password differs from the one in the secret {user.secret}, and was left unchanged. "
+        "Correct the secret, or set updatePassword: true for this user"
+    )
 
 
 async def _exists(user: User, environment: Mapping[str, str]) -> bool:

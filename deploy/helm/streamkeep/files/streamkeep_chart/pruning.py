@@ -37,16 +37,19 @@ class Pruner:
         self._environment = environment
         self._namespace = namespace
         self._is_claimed = False
-        self.applied: set[Login] = set()
-        """The users who are known to have the passwords of the values."""
+        self._proven: Set[Login] = frozenset()
 
-    async def claim(self) -> list[str]:
-        """Record what is about to be added, so that it has an owner even if the job dies. Return failures."""
+    async def claim(self, proven: Set[Login]) -> list[str]:
+        """Record what is about to be added, so that it has an owner even if the job dies. Return failures.
+
+        `proven` are the listed users who have the values' passwords, or are about to get them.
+        """
+        self._proven = proven
         try:
             async with connect(self._environment) as admin:
                 await self._update(admin)
         except (JobError, StreamkeepError) as error:
-            return self._failures(error, "so no user, ACL or quota was added")
+            return self._failures(error, "so no user, ACL or quota was added or removed")
         self._is_claimed = True
         return []
 
@@ -66,7 +69,7 @@ class Pruner:
             async with connect(self._environment) as admin:
                 state = await self._update(admin)
                 left = ownership.leftovers(*state, (await admin.who_am_i()).principal)
-                print(*ownership.report(left, state.recorded, state.actual), sep="\n")
+                print(*ownership.report(left, *state), sep="\n")
                 if left and not self._plan.prune:
                     print("Nothing was removed. To remove what is left over, upgrade with prune: true.")
                 elif left and not is_all_added:
@@ -115,7 +118,7 @@ class Pruner:
         self._check_is_latest()
         before = record.read(stored)
         recorded = before.entries if before.cluster_id == cluster_id else frozenset()
-        after = record.Record(cluster_id, ownership.owned(recorded, wanted, actual, self.applied))
+        after = record.Record(cluster_id, ownership.owned(recorded, wanted, actual, self._proven))
         if after != before:
             self._kubernetes().save("configmaps", record.written(stored, after))
         if before.cluster_id != cluster_id:
