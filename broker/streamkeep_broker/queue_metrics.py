@@ -49,15 +49,16 @@ class QueueMetrics:
         counts = (self._records, self._active, self._later, self._outcomes)
         for each in (*counts, self._oldest, self._oldest_lease, self._at_limit):
             each.clear()
-        for queue in islice((queue for shard in self._host for queue in shard.queues), MAX_QUEUES):
-            self._export(queue, self._host.clock.now_ms())
+        hosted = ((shard.store, queue) for shard in self._host for queue in shard.queues)
+        for store, queue in islice(hosted, MAX_QUEUES):
+            self._export(queue, self._host.clock.now_ms(), may_be_replaced=store.may_be_replaced)
 
-    def _export(self, queue: HostedQueue, now_ms: int) -> None:
+    def _export(self, queue: HostedQueue, now_ms: int, *, may_be_replaced: bool) -> None:
         info = describe_queue(queue, now_ms)
         for state in STATES:
             self._records.labels(info.queue, state).set(getattr(info, state))
         self._later.labels(info.queue).set(later := count_later(queue, now_ms))
-        if (active := count_active(queue, info, later)) is not None:
+        if not may_be_replaced and (active := count_active(queue, info, later)) is not None:
             self._active.labels(info.queue).set(active)
         for outcome, count in sorted(info.outcomes.items()):
             self._outcomes.labels(info.queue, outcome).inc(count)

@@ -33,5 +33,6 @@ spec:
       threshold: "1000" # Records of lag for each consumer.
       ignoreNullValues: "false" # By default, KEDA takes no result for no lag.
       # `max` counts the group once while two brokers report it, and the minute bridges a failover.
+      # [1m] must span four scrapes.
       query: |
         max(max_over_time(streamkeep_group_lag_records{namespace="streamkeep", group="audit", topic="orders"}[1m]))

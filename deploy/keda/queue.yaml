@@ -35,9 +35,11 @@ spec:
       threshold: "8" # Jobs for each worker: its concurrency.
       ignoreNullValues: "false" # By default, KEDA takes no result for an empty queue.
       # `max` counts the queue once while two brokers report it, and the minute bridges a failover.
-      # The second line gives 1 while jobs flow that are too short for a scrape to see.
+      # `or` gives 1 while jobs flow that are too short for a scrape to see, and `and` keeps that 1
+      # from standing in for a count that is missing. Each [1m] must span four scrapes.
       query: |
         max(
           max_over_time(streamkeep_queue_active_jobs{namespace="streamkeep", queue="billing"}[1m])
           or sgn(rate(streamkeep_queue_outcomes_total{namespace="streamkeep", queue="billing", outcome!~"expired|superseded"}[1m])) > 0
         )
+        and on () last_over_time(streamkeep_queue_active_jobs{namespace="streamkeep", queue="billing"}[1m])

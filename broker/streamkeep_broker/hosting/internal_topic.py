@@ -168,6 +168,10 @@ class _LeaderLog:
 
     # --- ShardLog ---
 
+    @property
+    def may_be_replaced(self) -> bool:
+        return self._leadership_check.may_be_replaced(self.partition)
+
     def append(self, records: Sequence[Record]) -> asyncio.Future[int]:
         self._check_open()
         pending = AwaitedAppend()

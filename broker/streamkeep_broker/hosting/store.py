@@ -29,6 +29,11 @@ _logger = logging.getLogger(__name__)
 class ShardLog(Protocol):
     """The log of an internal topic's partition, writable while this broker leads it in one leader epoch."""
 
+    @property
+    def may_be_replaced(self) -> bool:
+        """Whether this broker is cut off, and another may lead the partition by now."""
+        ...
+
     def append(self, records: Sequence[Record]) -> asyncio.Future[int]:
         """Append the records as one batch, and return a future for the batch's base offset.
 
@@ -75,6 +80,11 @@ class Store:
     def in_doubt(self) -> bool:
         """Whether the latest append or leadership check is still pending, or has failed."""
         return self._last_succeeded < self._last_started
+
+    @property
+    def may_be_replaced(self) -> bool:
+        """Whether this broker is cut off, and another may lead the partition by now."""
+        return self._log.may_be_replaced
 
     # --- operations ---
 

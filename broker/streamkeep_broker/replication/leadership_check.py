@@ -59,9 +59,13 @@ class LeadershipCheck:
         self._rounds_begun = 0
         self._last_successful_round = 0
 
+    def may_be_replaced(self, partition: Partition) -> bool:
+        """Return whether this broker is cut off, and another replica may lead the partition."""
+        return self._is_adrift() and (partition.leadership is None or partition.leadership.may_be_replaced)
+
     def check_not_replaced(self, partition: Partition) -> None:
         """Raise NotLeaderError if this broker is cut off, and another replica may lead the partition."""
-        if self._is_adrift() and (partition.leadership is None or partition.leadership.may_be_replaced):
+        if self.may_be_replaced(partition):
             raise NotLeaderError(f"this broker is cut off, and {partition.name} may have another leader")
 
     async def confirm(self, partition: Partition, leader_epoch: int) -> None:

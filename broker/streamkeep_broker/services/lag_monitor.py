@@ -68,6 +68,8 @@ class LagMonitor:
     async def _positions(self) -> list[tuple[GroupPositions, GroupUse]]:
         positions: list[tuple[GroupPositions, GroupUse]] = []
         for shard in self._host:
+            if shard.store.may_be_replaced:  # Its last lag would hide the successor's lower one.
+                continue
             topics = self._host.topics
             positions += (
                 (GroupPositions.of(each, topics), GroupUse.of(each, topics))

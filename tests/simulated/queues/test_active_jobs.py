@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from streamkeep import Producer
 from streamkeep_broker import queue_metrics
 from streamkeep_broker.groups.queues import dispatcher
+from streamkeep_broker.services.lag_monitor import INTERVAL_S
 from tests.simulated.queues.world import numbered, on_cluster
 
 WAIT = timedelta(seconds=40)
@@ -207,6 +208,30 @@ def test_a_host_that_cannot_hear_a_leader_does_not_report_an_empty_queue():
         assert (reported(world), reported(world, "later")) == ([], [0])
         await world.cluster.start_broker(other)
         await until_reported(world, [0])
+
+    on_cluster(story, nodes=3)
+
+
+def test_a_host_that_is_cut_off_and_replaced_stops_reporting_its_jobs_and_its_lag():
+    async def story(world):
+        await world.admin.create_queue("q", "t")
+        await world.send(numbered(7))
+        await settles_at(world, 7)
+        cluster, host = world.cluster, await world.host()
+
+        def has_lag():
+            return b'streamkeep_group_lag_records{group="q"' in cluster.metrics[host].render()
+
+        await asyncio.sleep(2 * INTERVAL_S)
+        assert has_lag()
+        for each in (*cluster.brokers.values(), *cluster.coordinators.values()):
+            if each is not cluster.brokers[host]:
+                cluster.simulation.fabric.cut_both(cluster.brokers[host].name, each.name)
+        await asyncio.sleep(3 * INTERVAL_S)
+        assert reported(world) == [7] and not has_lag()
+        cluster.simulation.fabric.heal()
+        await asyncio.sleep(3 * INTERVAL_S)
+        await settles_at(world, 7)
 
     on_cluster(story, nodes=3)
 

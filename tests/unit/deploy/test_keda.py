@@ -119,18 +119,35 @@ def test_jobs_that_no_scrape_sees_keep_one_worker_and_old_or_expired_ones_none(t
         gives("queue", {active: "8x2", outcomes("acknowledged"): "0+500x2"}, [8, 8, 8]),
         gives("queue", {active: "0x2", outcomes("acknowledged"): "500 0 0"}, [0, 0, 0]),
         gives("queue", {active: "0x2", outcomes("expired"): "0+500x2"}, [0, 0, 0]),
-        gives("queue", {outcomes("acknowledged"): "500x2"}, [None, None, None]),
+        gives("queue", {active: "0 0 stale", outcomes("acknowledged"): "0 500 stale"}, [0, 1, 1, 1]),
+        gives("queue", {outcomes("acknowledged"): "0+500x2"}, [None, None, None]),  # As from 0.4.0.
     ]
     check(tmp_path, scenarios, "15s")
 
 
-def test_a_queue_without_workers_alerts_only_once_its_jobs_have_been_due_for_a_while(tmp_path):
-    def with_active(values):
-        return cluster() | {
-            f'streamkeep_group_stalled_seconds{{{LABELS}, group="q", topic="t"}}': f"9000x{MINUTES}",
-            f'streamkeep_group_members{{{LABELS}, group="q"}}': f"0x{MINUTES}",
-            f'streamkeep_queue_active_jobs{{{LABELS}, queue="q"}}': values,
-        }
+def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_have_just_become_due(tmp_path):
+    none, one = f"0x{MINUTES}", f"1x{MINUTES}"
 
-    quiet = [only_firing(with_active(each)) for each in (f"0x{MINUTES}", f"0x{MINUTES - 3} 1x2")]
-    check(tmp_path, [*quiet, only_firing(with_active(f"0x{MINUTES - 10} 1x9"), "GroupHasNoMembers")])
+    def queue(*, backlog=none, waiting=one, later=None):
+        series = cluster() | {
+            f'streamkeep_group_stalled_seconds{{{LABELS}, group="q", topic="t"}}': f"9000x{MINUTES}",
+            f'streamkeep_group_members{{{LABELS}, group="q"}}': none,
+            f'streamkeep_queue_records{{{LABELS}, queue="q", state="backlog"}}': backlog,
+            f'streamkeep_queue_records{{{LABELS}, queue="q", state="waiting"}}': waiting,
+            f'streamkeep_queue_active_jobs{{{LABELS}, queue="q"}}': none,  # As when it is paused.
+        }
+        return series | ({f'streamkeep_queue_later_jobs{{{LABELS}, queue="q"}}': later} if later else {})
+
+    quiet = [
+        queue(later=one),
+        queue(later=f"1x{MINUTES - 3} 0x2"),
+        queue(later=one, backlog=f"0x{MINUTES - 3} 1x2"),
+    ]
+    firing = [
+        queue(later=f"1x{MINUTES - 10} 0x9"),
+        queue(later=one, backlog=one),
+        queue(later=one, waiting=f"2x{MINUTES}"),
+        queue(later=none, waiting=none, backlog=one),
+        queue(),
+    ]
+    check(tmp_path, [*map(only_firing, quiet), *(only_firing(each, "GroupHasNoMembers") for each in firing)])
