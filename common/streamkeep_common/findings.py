@@ -1,6 +1,6 @@
 """What a check or a plan has found, as data from which its messages are derived. This module performs no I/O.
 
-A feature declares its kinds of finding once, and the runbook lists their codes:
+A feature declares its kinds of finding once, and the reference lists their codes:
 
     RECORDS_GONE = Kind("records-gone", Severity.WARNING, "{count} offsets of {partitions} are gone")
 

@@ -15,7 +15,7 @@ id=2
 while [ "$id" -le "$wanted" ]; do
   if [ "$(services_of "$id")" -lt "$(services_of 1)" ]; then
     echo "broker $id would lack a Service that broker 1 has, so outside clients could not reach it." >&2
-    echo "Add one like broker-1-outside to your overlay and apply it first; see deploy/README.md." >&2
+    echo "Add one like broker-1-outside to your overlay and apply it first; see deploy/k8s/README.md." >&2
     exit 1
   fi
   id=$((id + 1))

@@ -1,4 +1,4 @@
-"""The permissions that each coordinator RPC requires. A test compares them with the authorization guide."""
+"""The permissions that each coordinator RPC requires, as documented in docs/reference/access-control.md."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # An hourly backup of a cluster with tiered storage. The kustomization that lists this component must set the servers'
-# namespace. deploy/README.md lists the secret and the ACLs that it needs.
+# namespace. deploy/k8s/README.md lists the secret and the ACLs that it needs.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources: [cron-job.yaml]

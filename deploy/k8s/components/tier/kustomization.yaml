@@ -1,4 +1,4 @@
-# Gives the brokers the keys of the bucket, from the secret `tier-keys`. See "Tiered storage" in deploy/README.md.
+# Gives the brokers the keys of the bucket, from the secret `tier-keys`. See "Tiered storage" in deploy/k8s/README.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

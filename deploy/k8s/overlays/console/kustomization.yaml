@@ -1,4 +1,4 @@
-# Production with the web console. It samples as User:console, which needs the ACL in deploy/README.md.
+# Production with the web console. It samples as User:console, which needs the ACL in deploy/k8s/README.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: streamkeep

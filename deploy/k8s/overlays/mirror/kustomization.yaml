@@ -1,4 +1,4 @@
-# Production as the destination of a mirror link. deploy/README.md lists the secret and the ACLs that the link needs.
+# Production as the destination of a mirror link. deploy/k8s/README.md lists the secret and the ACLs that the link needs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: streamkeep

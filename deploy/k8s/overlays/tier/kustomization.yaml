@@ -1,4 +1,4 @@
-# Production with tiered storage. It needs the secret `tier-keys`, as deploy/README.md describes.
+# Production with tiered storage. It needs the secret `tier-keys`, as deploy/k8s/README.md describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: streamkeep
