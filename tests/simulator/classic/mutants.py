@@ -1,15 +1,21 @@
 """Classic groups, broken on purpose."""
 
+from functools import partial
 from unittest.mock import patch
 
 from streamkeep_broker.groups.classic.groups import ClassicGroups
 from streamkeep_broker.groups.classic.machine import ClassicGroup
-from tests.simulator.classic.story import run_seed
+from tests.simulator.classic.story import ClassicWorld, run_seed
+from tests.simulator.groups.scenes import run_scene, wake_expired_members
 from tests.simulator.mutant import Mutant, look_with
 
 
 def in_the_classic_group(seed):
     return look_with(run_seed, seed)
+
+
+def with_expired_members(seed):
+    return look_with(partial(run_scene, scene=wake_expired_members, world_type=ClassicWorld), seed)
 
 
 def accept_any_commit():
@@ -47,8 +53,7 @@ MUTANTS = (
         "classic-zombie-commit",
         "a commit is accepted from any member and generation",
         accept_any_commit,
-        in_the_classic_group,
-        first_seed=37,
+        with_expired_members,
     ),
     Mutant(
         "classic-old-assignment",

@@ -69,10 +69,13 @@ class ClassicWorld(GroupsWorld):
     def read_checks(self):
         return ReplicationWorld.read_checks(self)
 
-    def stable_generation(self):
+    def is_stable_with(self, members):
+        return self.stable_generation(members) is not None
+
+    def stable_generation(self, members=MEMBERS):
         """Return the generation if all members are in it and every partition has an owner, or else None."""
         group = self.find_group()
-        if group is None or group.record.classic.state != CLASSIC_STABLE or group.member_count != MEMBERS:
+        if group is None or group.record.classic.state != CLASSIC_STABLE or group.member_count != members:
             return None
         is_owned = all((group.epoch, each) in self.ledger.owners for each in range(TOPIC.partitions))
         return group.epoch if is_owned else None

@@ -55,9 +55,12 @@ class GroupLedger:
         if group is None:
             return False
         ids = [each.member_id for each in group.members.values() if each.about.client_id == member]
-        holder = group.holders.get((self._topic_id_of(partition.topic), partition.partition))
+        key = (self._topic_id_of(partition.topic), partition.partition)
+        holder = group.holders.get(key)
         if not ids:
             return False
+        owners = [each.about.client_id for each in group.members.values() if key in each.held]
+        require(len(owners) <= 1, ONE_READER, f"{member} reads {partition}, which {owners} have not released")
         told = f"{member} reads {partition}, which {holder} has"
         require(holder in ids or holder is None, ONE_READER, told)
         return holder in ids

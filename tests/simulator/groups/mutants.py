@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
@@ -16,6 +17,7 @@ from streamkeep_broker.replication.leadership_check import LeadershipCheck
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.group_records_pb2 import MemberAssignmentRecord
 from tests.property import test_groups_in_chaos
+from tests.simulator.groups import scenes
 from tests.simulator.groups.story import run_seed
 from tests.simulator.mutant import Mutant, look_with
 from tests.simulator.replication import story as replication_story
@@ -24,6 +26,10 @@ from tests.simulator.simulation import run_simulation
 
 def in_the_simulated_group(seed: int) -> str:
     return look_with(run_seed, seed)
+
+
+def in_the_scene(scene: Callable[..., Any]) -> Callable[[int], str]:
+    return partial(look_with, partial(scenes.run_scene, scene=scene))
 
 
 def in_the_replicated_world(seed: int) -> str:
@@ -102,7 +108,8 @@ MUTANTS = (
         "unconfirmed-host",
         "a replaced host reports committed offsets",
         hosts_trust_themselves,
-        in_the_simulated_group,
+        in_the_scene(scenes.strand_a_client),
+        first_seed=8,
     ),
     Mutant(
         "offsets-by-wall-clock",
@@ -121,8 +128,7 @@ MUTANTS = (
         "hand-over-early",
         "a partition is handed over before its last reader has let go of it",
         hand_over_before_release,
-        in_the_simulated_group,
-        first_seed=231,
+        in_the_scene(scenes.rebalance_around_a_deaf_member),
     ),
     Mutant(
         "commit-of-old-epoch",
@@ -134,6 +140,7 @@ MUTANTS = (
         "answer-before-stored",
         "an answer is sent before its record is committed",
         answer_before_it_is_stored,
-        in_the_simulated_group,
+        in_the_scene(scenes.lose_a_host_without_followers),
+        first_seed=3,
     ),
 )

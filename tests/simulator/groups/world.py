@@ -122,6 +122,10 @@ class GroupsWorld(ReplicationWorld):
                 return None if number in host._loading else shard.store.groups.get(GROUP)
         return None
 
+    def is_stable_with(self, members: int) -> bool:
+        group = self.find_group()
+        return group is not None and group.is_stable and group.member_count == members
+
     def lag(self) -> list[str]:
         """Partitions of which not all is read and committed, or that nobody has."""
         group = self.find_group()
