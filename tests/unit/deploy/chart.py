@@ -14,7 +14,7 @@ from tests.unit.deploy.manifests import ROOT, TEST_CLUSTER, of_kind
 
 CHART = ROOT / "deploy" / "helm" / "streamkeep"
 NAME = "shop-streamkeep"
-SOURCE = {"bootstrap": "east.example.com:30101", "user": "mirror", "password_file": "/source/password"}
+SOURCE = {"bootstrap": "a.example.com:30101", "user": "mirror", "password_file": "/source/password"}
 TIER = {"enabled": True, "url": "s3://a/b", "options": {"region": "us-east-1"}, "keysSecret": "tier-keys"}
 SWITCHES = {
     "default": {},
