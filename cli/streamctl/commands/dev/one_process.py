@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from streamctl.commands.dev.hints import command_hint, data_dir_option
 from streamctl.commands.dev.shell import process_fields, report_killed, restart
 from streamctl.commands.dev.waiting import show_waiting
 from streamctl.contexts.dev_cluster import is_running, remembered_store
@@ -109,11 +110,12 @@ def _how_to_start(store: ClusterStore, record: ProcessRecord) -> str:
 def _cluster(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore:
     store = remembered_store(invocation, stores)
     if store is None:
-        directories = ", ".join(str(store.data_dir) for store in stores)
-        raise CommandError(
-            f"no cluster was started in {directories}: `streamctl dev --detach` starts one",
-            ExitCode.NOT_FOUND,
+        reasons = (
+            f"no cluster was started in {each.data_dir}, or it was stopped: "
+            f"{command_hint(f'dev{data_dir_option(each.data_dir)}')} starts one"
+            for each in stores
         )
+        raise CommandError("; ".join(reasons), ExitCode.NOT_FOUND)
     if not store.has_list:
         raise CommandError(
             f"{store.data_dir} was removed or moved while its cluster was running: "

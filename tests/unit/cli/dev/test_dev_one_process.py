@@ -155,6 +155,13 @@ async def test_what_cannot_be_is_refused_in_words(store: ClusterStore, tmp_path:
         await stop_process(Invocation(), [store], "broker", 1)
 
 
+async def test_without_a_cluster_the_advice_starts_the_one_that_was_meant(tmp_path):
+    with pytest.raises(
+        CommandError, match=f"or it was stopped: `streamctl dev --data-dir {tmp_path}` starts"
+    ):
+        await kill_process(Invocation(), [ClusterStore(tmp_path)], "broker", 1)
+
+
 async def test_a_process_that_does_not_start_stays_stopped_with_its_last_word(store: ClusterStore) -> None:
     await stop_process(Invocation(), [store], "broker", 1)
     coordinator, _, broker = store.read()
