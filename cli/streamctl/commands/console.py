@@ -42,17 +42,6 @@ def _console_options(function: F) -> F:
             help="The address that browsers use, such as a proxy's. It may have a path.",
         ),
         click.option(
-            "--logout-url",
-            metavar="URL",
-            help="With --token-header, where the proxy logs a user out, such as /oauth2/sign_out.",
-        ),
-        click.option(
-            "--token-header",
-            metavar="NAME",
-            help="Single sign-on: with --login, take each user's token from this header, such as "
-            "Authorization, and refuse every request that does not come from a --trusted-proxy.",
-        ),
-        click.option(
             "--login",
             is_flag=True,
             help="Let users log in with their own credentials. Required for any address but loopback.",
@@ -76,8 +65,27 @@ def _console_options(function: F) -> F:
     return function
 
 
+def _single_sign_on_options(function: F) -> F:
+    for option in (
+        click.option(
+            "--logout-url",
+            metavar="URL",
+            help="With --token-header, where the proxy logs a user out, such as /oauth2/sign_out.",
+        ),
+        click.option(
+            "--token-header",
+            metavar="NAME",
+            help="Single sign-on: with --login, take each user's token from this header, such as "
+            "Authorization, and refuse every request that does not come from a --trusted-proxy.",
+        ),
+    ):
+        function = option(function)
+    return function
+
+
 @click.command()
 @_console_options
+@_single_sign_on_options
 @front_flags
 @registry_flags
 @cluster_options
