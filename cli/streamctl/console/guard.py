@@ -11,7 +11,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from streamctl.console.proxy_login import ProxyLogin
+from streamctl.console.proxy_login import PAGE_HEADER, ProxyLogin
 from streamctl.console.sessions import Session, is_same_token
 from streamctl.console.visit import Console
 from streamctl.errors import CommandError
@@ -27,6 +27,7 @@ READ_ONLY_POSTS = frozenset({LOGIN_PATH, LOGOUT_PATH, "/schemas/check", "/search
 MAX_FORM_BYTES = 4 << 20
 MAX_LOGIN_FORM_BYTES = 32 << 10
 _MAX_FIELDS = 50
+_RETRY_S = 5
 
 SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -149,9 +150,12 @@ class Guard:
         reason = (
             f"The request came from {call.address}, which is not the console's proxy; see --trusted-proxy."
         )
+        self._audit_refusal(call, reason)
+        return PlainTextResponse(reason, 403)
+
+    def _audit_refusal(self, call: Call, reason: str) -> None:
         if self._console.audit is not None:
             self._console.audit.turned_away(call, "", reason)
-        return PlainTextResponse(reason, 403)
 
     async def _check_token(self, request: Request, login: ProxyLogin, cookie: str) -> Response | None:
         """Ask the cluster about the token that the proxy forwards, and find or open its user's session."""
@@ -162,12 +166,16 @@ class Guard:
         except RefusalError as error:
             return self._refused_token(request, error.status, str(error))
         except CommandError as error:
+            self._audit_refusal(request.state.call, error.message)
             return self._refused_token(request, HTTPStatus.SERVICE_UNAVAILABLE, error.message)
+        if session is None:
+            logout = {"Console-Logout": self._console.options.logout_url or ""}
+            return PlainTextResponse("The session has ended. Reload the page.", 403, logout)
         request.state.session = session
         if session.browser != cookie:
             request.state.new_cookie = session_cookie(request.state.origin, self._root, session.browser)
         # A page that was loaded for one user must not go on with the data and forms of another.
-        if not is_same_token(request.headers.get("console-session", session.csrf_token), session.csrf_token):
+        if not is_same_token(request.headers.get(PAGE_HEADER, session.csrf_token), session.csrf_token):
             return _reload()
         return None
 
@@ -180,7 +188,10 @@ class Guard:
         status = HTTPStatus.FORBIDDEN if status == HTTPStatus.UNAUTHORIZED else status
         if "hx-request" in request.headers:
             return PlainTextResponse(message, status)
-        return _proxy_page(self._console, message, status)
+        response = _proxy_page(self._console, message, status)
+        if status == HTTPStatus.SERVICE_UNAVAILABLE and request.method == "GET":
+            response.headers["Refresh"] = str(_RETRY_S)
+        return response
 
     async def _check_session(self, request: Request, session: Session | None) -> Response | None:
         """Ask the cluster whether it still accepts the user. If it is down, only changes are refused."""
@@ -237,7 +248,7 @@ def to_proxy_logout(console: Console) -> Response:
 
 def _proxy_page(console: Console, message: str, status: HTTPStatus) -> Response:
     page = console.templates.get_template("login.html")
-    return HTMLResponse(page.render(options=console.options, message=message), status)
+    return HTMLResponse(page.render(options=console.options, message=message, status=status), status)
 
 
 def _is_activity(request: Request) -> bool:

@@ -13,7 +13,7 @@ from http import HTTPStatus
 
 from starlette.requests import Request
 
-from streamctl.console.sessions import Session, Sessions
+from streamctl.console.sessions import Session, Sessions, is_same_token
 from streamctl.console.visit import cluster_of
 from streamctl.errors import CommandError, ExitCode
 from streamkeep.errors import AuthenticationFailedError
@@ -21,8 +21,10 @@ from streamkeep.security import ClientSecurity, Token
 from streamkeep_common.security.credentials import MAX_SECRET_CHARACTERS
 from streamkeep_services.web.front import Front
 from streamkeep_services.web.refusals import RefusalError
-from streamkeep_services.web.visitors import Identity, Visitors
+from streamkeep_services.web.visitors import Visitors
 
+PAGE_HEADER = "console-session"
+"""With it, a page that refreshes itself sends the CSRF token with which it was loaded."""
 _BROWSER_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -69,9 +71,12 @@ class ProxyLogin:
         self._sessions = sessions
         self._key = secrets.token_bytes(32)
 
-    async def admit(self, request: Request, cookie: str, *, is_activity: bool, in_outage: bool) -> Session:
+    async def admit(
+        self, request: Request, cookie: str, *, is_activity: bool, in_outage: bool
+    ) -> Session | None:
         """Check the request's token, and set `cluster` in its state to a connection with that token.
 
+        Returns None if a page refreshes itself after its session has expired. Only a person opens a new one.
         Raises RefusalError, or CommandError if there are too many sessions.
         """
         call = request.state.call
@@ -83,27 +88,25 @@ class ProxyLogin:
         request.state.cluster = cluster_of(visitor.client)
         # Tabs that open together have no cookie yet, and must all be given the same one.
         browser = cookie if _BROWSER_ID.fullmatch(cookie) else self._digest("browser", token)
-        session = await self._session(browser, visitor.identity, is_activity=is_activity)
-        session.security = ClientSecurity(self._front.visitors.tls, visitor.credentials)
-        session.token = token
-        return session
-
-    async def _session(self, browser: str, who: Identity, *, is_activity: bool) -> Session:
-        if (session := self._sessions.of_browser(browser, is_activity=is_activity)) is not None:
-            if (session.principal, session.identity.groups) == (who.principal, who.groups):
-                return session
-            await self._sessions.end(session)
+        who, session = visitor.identity, self._sessions.of_browser(browser, is_activity=is_activity)
         # The CSRF token is derived, so that a user's open forms outlast a session that is replaced.
-        session = Session(
-            who.principal,
-            None,
-            ClientSecurity(),
-            is_personal=True,
-            browser=browser,
-            forwarded=who,
-            csrf_token=self._digest("csrf", browser, who.principal),
-        )
-        await self._sessions.open(session)
+        csrf_token = self._digest("csrf", browser, who.principal)
+        if session is None and is_same_token(request.headers.get(PAGE_HEADER, ""), csrf_token):
+            return None
+        if session is None or (session.principal, session.identity.groups) != (who.principal, who.groups):
+            if session is not None:
+                await self._sessions.end(session)
+            session = Session(
+                who.principal,
+                None,
+                ClientSecurity(),
+                is_personal=True,
+                browser=browser,
+                csrf_token=csrf_token,
+            )
+            await self._sessions.open(session)
+        session.security = ClientSecurity(self._front.visitors.tls, visitor.credentials)
+        session.forwarded, session.token = who, token
         return session
 
     def _digest(self, *parts: str) -> str:

@@ -69,7 +69,7 @@ class Session:
     is_personal: bool
     visitor: Visitor | None = None
     forwarded: Identity | None = None
-    """With single sign-on, the user and groups that all of the session's tokens name."""
+    """With single sign-on, who the latest token names. All of them have the same user and groups."""
     browser: str = field(default="", repr=False)
     """With single sign-on, the value of the cookie."""
     token: str = field(default="", repr=False)
@@ -106,8 +106,15 @@ class Sessions:
     async def open(self, session: Session) -> None:
         """Add a session. If its user already has too many, the least recently active one is ended.
 
-        Raises CommandError if the console has too many sessions in total.
+        Raises CommandError if the console has too many sessions in total. Those whose forwarded token has
+        expired make room.
         """
+        if len(self._open) >= MAX_SESSIONS:
+            now_ms = self._clock.now_ms()
+            if lapsed := [
+                it for it in self._open.values() if it.forwarded and it.forwarded.expires_ms <= now_ms
+            ]:
+                await self.end(min(lapsed, key=lambda each: each.active_s))
         own = [each for each in self._open.values() if each.principal == session.principal]
         if len(own) < MAX_SESSIONS_PER_USER and len(self._open) >= MAX_SESSIONS:
             raise CommandError("the console has too many sessions; try again later", ExitCode.UNAVAILABLE)

@@ -9,17 +9,20 @@ import subprocess
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, chdir, closing, contextmanager
+from http import HTTPStatus
 from types import SimpleNamespace
 
 import pytest
 from playwright.sync_api import expect
 
+from streamctl.console import sessions
 from streamctl.console.pages import SECTIONS
 from streamctl.errors import CommandError
 from streamkeep import Acl, blocking, testing
 from streamkeep_common.security.credentials import MAX_SECRET_CHARACTERS
 from streamkeep_local.certificates import LOOPBACK, Authority
 from streamkeep_services.web.logins import MAX_ATTEMPTS_PER_ADDRESS
+from streamkeep_services.web.refusals import RefusalError
 from tests.integration.console.issuer import CLIENT_SECRET, running_issuer
 from tests.integration.security.provider import now_s
 from tests.support.browser import chromium, find_chromium
@@ -172,6 +175,27 @@ def test_an_open_page_follows_a_change_of_user_and_the_end_of_the_proxys_session
 
 
 @needs_programs
+def test_a_page_explains_errors_of_the_proxy_and_the_cluster_and_logs_out_when_told_to(page):
+    def answer(status, content_type, body, **headers):
+        page.route(
+            "**/topics",
+            lambda it: it.fulfill(status=status, content_type=content_type, body=body, headers=headers),
+        )
+
+    page.goto("/topics")
+    sign_in(page, "ana")
+    page.get_by_role("button", name="Create topic").first.click()
+    page.locator("dialog[open] [name=name]").fill("ana-never")
+    answer(502, "text/html", "<!DOCTYPE html>")
+    page.locator("dialog[open] .submit").click()
+    expect(page.locator("dialog[open] .answer")).to_have_text("The request failed with status 502.")
+    answer(503, "text/plain", "No quorum", **{"Console-Response": "true"})
+    expect(page.locator("#disconnected")).to_have_text("The data below is out of date. No quorum")
+    answer(403, "text/plain", "", **{"Console-Response": "true", "Console-Logout": "/oauth2/sign_out"})
+    expect(page.get_by_role("button", name="Sign in with")).to_be_visible()
+
+
+@needs_programs
 def test_the_example_refuses_a_request_that_bypasses_the_proxy(site, example):
     caller = Browser(int(example.address.rpartition(":")[2]), site.issuer.token(), source="127.0.0.2")
     reply = caller.request("GET", "/topics", headers={"Host": example.url.removeprefix("https://")})
@@ -308,6 +332,41 @@ def test_an_open_form_outlasts_a_refresh_a_change_of_groups_and_its_session(site
     running.call(running.console.sessions.end_all())
     ana.token = site.issuer.token()
     assert ana.create("ana-idle") == 303
+
+
+def test_an_unattended_page_is_sent_to_the_logout_and_opens_no_new_session(running, ana):
+    refresh = {"Console-Refresh": "topics.html", "Console-Session": ana.csrf}
+    (session,) = (each for each in sessions_of(running, "ana") if each.csrf_token == ana.csrf)
+    session.active_s -= sessions.IDLE_TIMEOUT_S / 2
+    assert ana.request("GET", "/topics", headers=refresh).status == 200
+    session.active_s -= sessions.IDLE_TIMEOUT_S / 2
+    for _ in range(2):
+        assert ana.request("GET", "/topics", headers=refresh).headers["console-logout"] == "/out"
+    assert ana.enter().request("GET", "/topics", headers=refresh).status == 200
+
+
+def test_a_full_console_audits_its_refusal_and_drops_a_session_whose_token_has_expired(
+    site, running, monkeypatch
+):
+    running.call(running.console.sessions.end_all())
+    monkeypatch.setattr(sessions, "MAX_SESSIONS", 1)
+    first, second = (Browser(running.console.port, site.issuer.token(each)) for each in ("ana", "bob"))
+    first.enter()
+    assert second.request("GET", "/topics").status == 503
+    wait_until(lambda: "too many sessions" in (site.folder / "audit.log").read_text())
+    (session,) = sessions_of(running, "ana")
+    session.forwarded = session.forwarded._replace(expires_ms=0)
+    assert second.request("GET", "/topics").status == 200
+
+
+def test_an_outage_is_not_called_a_failed_login_and_its_page_keeps_trying(running, ana, monkeypatch):
+    async def admit(*_arguments, **_options):
+        raise RefusalError(HTTPStatus.SERVICE_UNAVAILABLE, "No quorum")
+
+    monkeypatch.setattr(running.console.front, "admit", admit)
+    reply = ana.request("GET", "/topics")
+    assert (reply.status, reply.headers["refresh"]) == (503, "5")
+    assert "No quorum" in reply.text and not re.search("login failed|Log out", reply.text)
 
 
 def test_nothing_of_a_session_carries_over_to_the_browsers_next_user(site, running, ana):

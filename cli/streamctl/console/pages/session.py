@@ -84,7 +84,9 @@ async def _personal_session(visit: Visit, front: Front, credentials: Credentials
 
 
 def _form(visit: Visit, status: int, message: str = "") -> Response:
-    return HTMLResponse(visit.render("login.html", message=message, next=_next_url(visit)), status)
+    return HTMLResponse(
+        visit.render("login.html", message=message, status=status, next=_next_url(visit)), status
+    )
 
 
 def _next_url(visit: Visit) -> str:

@@ -23,7 +23,7 @@ function isLoggedOut({ type, status, headers }) {
 
 let refreshedAt = Date.now();
 
-setInterval(() => {
+const refreshing = setInterval(() => {
   // Replacing text would clear a selection that the user is about to copy.
   const isSelecting = !getSelection().isCollapsed && live.contains(getSelection().anchorNode);
   if (!document.hidden && !isSelecting) htmx.trigger(live, "refresh");
@@ -45,11 +45,17 @@ document.addEventListener("htmx:before:response", (event) => {
     else if (!$("dialog[open]")) location.reload();
     return;
   }
+  if (response.headers.has("console-logout")) {
+    event.preventDefault();
+    logOut(response.headers.get("console-logout"));
+    return;
+  }
   const isPage = response.headers.get("content-type")?.startsWith("text/html");
   if (response.status >= 400 && !response.headers.has("hx-refresh") && (!isPage || response.status === 502)) {
     event.preventDefault(); // This came from the guard or a proxy, and is not a part of the page.
-    if (sourceElement === live) showDisconnected();
-    else response.raw.text().then((text) => showFailure(event.detail.ctx.target, text.slice(0, 200)));
+    if (sourceElement !== live) reasonOf(response.raw).then((reason) => showFailure(event.detail.ctx.target, reason));
+    else if (response.headers.has("console-response")) reasonOf(response.raw).then(showStale);
+    else showDisconnected();
     return;
   }
   // A reload would discard the form, or overtake its outcome if it has just deleted what the page shows.
@@ -64,6 +70,24 @@ function showDisconnected() {
   const age = Math.round((Date.now() - refreshedAt) / 1000);
   $("#disconnected").textContent = `The console does not respond. The data below is ${age} s old.`;
   $("#disconnected").hidden = false;
+}
+
+function showStale(reason) {
+  $("#live .outage")?.remove(); // Its age is no longer updated.
+  $("#disconnected").textContent = `The data below is out of date. ${reason}`;
+  $("#disconnected").hidden = false;
+}
+
+// An unattended page must not keep the proxy's session alive.
+function logOut(url) {
+  clearInterval(refreshing);
+  showStale("The session has ended. Reload the page.");
+  if (url) location.assign(url);
+}
+
+async function reasonOf(response) {
+  const isPage = response.headers.get("content-type")?.startsWith("text/html");
+  return isPage ? `The request failed with status ${response.status}.` : (await response.text()).slice(0, 200);
 }
 
 function showFailure(target, text) {
@@ -201,7 +225,7 @@ async function apply({ target, html, swap }) {
 async function readUpdates(response) {
   if (isLoggedOut(response)) return showFailure($("#progress"), LOGGED_OUT);
   if (response.status === 401) return location.reload();
-  if (!response.ok) return showFailure($("#progress"), (await response.text()).slice(0, 200));
+  if (!response.ok) return showFailure($("#progress"), await reasonOf(response));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {

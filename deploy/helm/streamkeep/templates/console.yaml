@@ -34,6 +34,10 @@ volumes: [{name: registry-login, secret: {secretName: {{ $name }}-user-{{ $user 
 {{- end -}}
 
 {{- if .Values.console.enabled }}
+{{- $given := toJson .Values.console.args }}
+{{- if and (regexMatch "\"--token-header[=\"]" $given) (not (regexMatch "\"--trusted-proxy[=\"]" $given)) }}
+{{- fail "--token-header in console.args needs --trusted-proxy with the network of the proxy's pods" }}
+{{- end }}
 # Sessions are kept in memory, so there is one replica, and a restart logs everybody out.
 {{ include "streamkeep.deployment" (list . "console") }}
   strategy: {type: Recreate}

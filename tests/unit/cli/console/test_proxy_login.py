@@ -11,7 +11,7 @@ from streamkeep_services.web.addresses import is_among
 from streamkeep_services.web.refusals import RefusalError
 from tests.support.cli.command_tree import parse
 from tests.support.documents import blocks
-from tests.unit.deploy.chart import NAME, named, pod_of, release
+from tests.unit.deploy.chart import CHART, NAME, helm, named, pod_of, release
 
 VALID = {
     "security": ClientSecurity(Tls()),
@@ -70,3 +70,5 @@ def test_the_references_chart_values_start_a_console_that_only_the_proxy_can_rea
     assert "tcpSocket" in container["readinessProbe"]
     (rule,) = named(resources, "NetworkPolicy", f"{NAME}-console")["spec"]["ingress"]
     assert rule["from"] == values["networkPolicy"]["ingress"]
+    values["console"]["args"] = ["--token-header", "Authorization"]
+    assert "needs --trusted-proxy" in helm("template", CHART, values=values).stderr
