@@ -299,7 +299,7 @@ async def test_an_unusable_record_stops_only_a_job_that_prunes(shop, trouble, mo
     await upgrade()
     assert await shop.actual() == OF_TILL
     log = capsys.readouterr().out
-    assert "leftovers are unknown" in log and "is left over" not in log
+    assert "leftovers are unknown" in log and "Nothing that is recorded" not in log
 
 
 @pytest.mark.parametrize("change", ["create_user", "delete_user"])

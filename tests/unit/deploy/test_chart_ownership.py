@@ -69,6 +69,17 @@ def test_the_job_keeps_the_rules_that_allow_itself():
     assert leftovers(rules, set(), rules, ADMIN) == [allow._replace(deny=True)]
 
 
+@pytest.mark.parametrize("denied", ["User:a", "User:*", "Group:g"])
+@pytest.mark.parametrize("operation", ["read", "all"])
+def test_no_schemas_are_kept_that_a_leaving_deny_held_back(denied, operation):
+    by_hand = Acl("User:a", "write", "topic", "pay", prefix=True)
+    allow = Acl("User:a", "read", "subject", "pay", prefix=True)
+    deny = Acl(denied, operation, "subject", "payroll-value", deny=True)
+    actual = {by_hand, allow, deny}
+    assert leftovers({allow, deny}, set(), actual, ADMIN) == [allow, deny]
+    assert leftovers({allow, deny}, {deny}, actual, ADMIN) == []
+
+
 def test_no_request_has_more_rules_than_the_cluster_takes():
     rules = [Acl("User:a", "read", "topic", str(number), deny=number > 1_000) for number in range(1_003)]
     assert [len(each) for each in steps(rules)] == [1_000, 1, 2]

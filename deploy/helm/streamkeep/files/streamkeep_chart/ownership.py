@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from streamctl.commands.acl.roles import role_acls, schemas_needed_by
 from streamkeep import Acl, Quota
 from streamkeep_chart.plan import ACL_RESOURCES, Plan
+from streamkeep_common.authorization.authorizer import may_overlap
 
 QUOTA_LIMITS = {
     "produce": "produce_bytes_per_s",
@@ -103,10 +104,13 @@ def leftovers(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], admi
     """Return what is to be removed, in an order that grants nothing in passing.
 
     The rules that allow `admin`, the job's own principal, are never among them. Nor is the right to read the
-    schemas of a topic that a rule added by hand allows, which `streamctl acl remove --role` keeps too.
+    schemas of a topic that a rule added by hand allows, which `streamctl acl remove --role` keeps too,
+    unless a deny that narrows that right is leaving.
     """
     found = (recorded & actual) - wanted
-    spared = schemas_needed_by(each for each in actual - recorded - wanted if isinstance(each, Acl))
+    needed = schemas_needed_by(each for each in actual - recorded - wanted if isinstance(each, Acl))
+    denies = [each for each in found if isinstance(each, Acl) and each.deny]
+    spared = {each for each in needed if each in found and not any(may_overlap(each, it) for it in denies)}
     spared |= {each for each in found if isinstance(each, Acl) and each.principal == admin and not each.deny}
     return sorted(found - spared, key=lambda each: (_rank(each), each))
 
@@ -135,7 +139,7 @@ def report(
     left: Collection[Entry], recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry]
 ) -> Iterator[str]:
     """Yield the lines that name the leftovers. They are the same whether or not the job goes on to prune."""
-    yield "Left over from earlier values:" if left else "Nothing that is recorded is left over."
+    yield "Left over from earlier values:" if left else "Nothing that is recorded needs to be removed."
     yield from (f"  {each}" for each in left)
     staying = actual - set(left)
     for each in sorted(map(str, (staying & recorded) - wanted)):
