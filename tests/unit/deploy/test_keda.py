@@ -128,13 +128,13 @@ def test_jobs_that_no_scrape_sees_keep_one_worker_and_old_or_expired_ones_none(t
 def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_have_just_become_due(tmp_path):
     none, one = f"0x{MINUTES}", f"1x{MINUTES}"
 
-    def queue(*, backlog=none, waiting=one, later=None):
+    def queue(*, backlog=none, waiting=one, later=None, active=none):
         series = cluster() | {
             f'streamkeep_group_stalled_seconds{{{LABELS}, group="q", topic="t"}}': f"9000x{MINUTES}",
             f'streamkeep_group_members{{{LABELS}, group="q"}}': none,
             f'streamkeep_queue_records{{{LABELS}, queue="q", state="backlog"}}': backlog,
             f'streamkeep_queue_records{{{LABELS}, queue="q", state="waiting"}}': waiting,
-            f'streamkeep_queue_active_jobs{{{LABELS}, queue="q"}}': none,  # As when it is paused.
+            f'streamkeep_queue_active_jobs{{{LABELS}, queue="q"}}': active,  # 0 as when it is paused.
         }
         return series | ({f'streamkeep_queue_later_jobs{{{LABELS}, queue="q"}}': later} if later else {})
 
@@ -149,5 +149,6 @@ def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_hav
         queue(later=one, waiting=f"2x{MINUTES}"),
         queue(later=none, waiting=none, backlog=one),
         queue(),
+        queue(later=one, active="0 stale"),  # From a host that is cut off.
     ]
     check(tmp_path, [*map(only_firing, quiet), *(only_firing(each, "GroupHasNoMembers") for each in firing)])
