@@ -35,12 +35,16 @@ def _store(context: click.Context, parameter: click.Parameter, value: str | None
         context.meta.setdefault(_GIVEN, {})[parameter.name] = value
 
 
-def optional_registry(invocation: Invocation) -> Mapping[str, str]:
-    """Return the options of the registry that the flags, the context or the development cluster name."""
+def optional_registry(invocation: Invocation, *, uses_file: bool = True) -> Mapping[str, str]:
+    """Return the options of the registry that the flags, the context or the development cluster name.
+
+    With `uses_file`, the file in STREAMCTL_REGISTRY_FILE can name one too.
+    """
     from streamctl.contexts.target import find_target
 
     context = click.get_current_context(silent=True)
-    given, usual = context.meta.get(_GIVEN, {}) if context else {}, find_target(invocation).registry
+    given, target = context.meta.get(_GIVEN, {}) if context else {}, find_target(invocation)
+    usual = target.registry if uses_file else target.own_registry
     stored = dict(usual) if given.get(URL) in (None, usual.get(URL)) else {}
     if given.keys() & _CREDENTIALS:
         stored = {name: value for name, value in stored.items() if name not in _CREDENTIALS}

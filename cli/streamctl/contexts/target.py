@@ -48,11 +48,14 @@ class Target(NamedTuple):
     @property
     def registry(self) -> Mapping[str, str]:
         """The options of the cluster's schema registry, if one is known."""
+        path = os.environ.get(REGISTRY_VARIABLE) if self.source == BOOTSTRAP_VARIABLE else None
+        return (read_registry(Path(path)) if path else {}) or self.own_registry
+
+    @property
+    def own_registry(self) -> Mapping[str, str]:
+        """The options of the schema registry of the context or the development cluster, if it has one."""
         if self.context is not None and self.context.registry:
             return self.context.registry
-        path = os.environ.get(REGISTRY_VARIABLE) if self.source == BOOTSTRAP_VARIABLE else None
-        if path and (options := read_registry(Path(path))):
-            return options
         from streamctl.contexts.dev_cluster import registry_at
 
         return registry_at(self.bootstrap)

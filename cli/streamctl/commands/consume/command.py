@@ -150,6 +150,12 @@ streamctl consume flights -g delays
     help="Do not decode keys and values through the context's schema registry. --framing implies this.",
 )
 @click.option(
+    "--decode",
+    is_flag=True,
+    help="With -f, -o json or -o yaml: also decode through the registry in STREAMCTL_REGISTRY_FILE, as in "
+    "the Helm chart's pods.",
+)
+@click.option(
     "--plain-unions",
     is_flag=True,
     help="Never wrap a record of an Avro union in its type's name, even if another has the same fields.",

@@ -50,6 +50,7 @@ class ConsumeOptions:
     form: str | None
     parse_json: bool
     is_raw: bool
+    decode: bool
     plain_unions: bool
     null: str | None
     framing: str | None
@@ -77,11 +78,21 @@ class ConsumeOptions:
         return offset_range
 
     def serializers(self, invocation: Invocation) -> Serializers:
-        """Return the consumer's serializers, which by default use the context's schema registry."""
+        """Return the consumer's serializers, which by default use the context's schema registry.
+
+        The chart names a registry in pods whose scripts may rely on getting the stored bytes. So the formats
+        that a script can parse use such a registry only with --decode.
+        """
         from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
 
-        registry = {} if self.is_raw or self.framing else optional_registry(invocation)
+        _refuse_two(
+            {"--decode": self.decode, "--raw or --framing": self.is_raw or self.framing}, "the decoding"
+        )
+        uses_file = self.decode or not (self.form or invocation.is_data)
+        registry = {} if self.is_raw or self.framing else optional_registry(invocation, uses_file=uses_file)
+        if self.decode and not registry:
+            raise click.UsageError("--decode needs a schema registry; give --schema-registry URL")
         return json_views(registry, plain_unions=self.plain_unions)
 
     def sink(self, invocation: Invocation) -> Sink:
