@@ -93,7 +93,9 @@ async def test_of_the_last_members_a_damaged_one_goes_as_far_as_it_is_whole(clus
     for node in cluster.nodes.values():
         await node.start()
     await cluster.until(lambda: cluster.image.leader != 0)
-    ends = {broker: (each.damaged, each.log_end_offset) for broker, each in cluster.coordinator.reports}
+    # Each broker's first report counts: once there is a leader, the damaged replica reports its damage too.
+    reports = reversed(cluster.coordinator.reports)
+    ends = {broker: (each.damaged, each.log_end_offset) for broker, each in reports}
     assert ends == {broker: (False, 1 if broker == damaged.id else 3) for broker in BROKERS}
     assert cluster.image.leader != damaged.id
     await whole(cluster, damaged)

@@ -333,6 +333,7 @@ def test_an_application_that_reads_without_a_pause_leaves_others_their_turns() -
             with mock.patch.object(Member, "_turn_s", 0.0):
                 waiting = asyncio.ensure_future(others())
                 await read(consumer, 499)
+            await asyncio.sleep(0)  # In the last turn, the simulator may have run the reader first.
             assert turns >= 48, "one for each batch"
             waiting.cancel()
 
