@@ -12,6 +12,7 @@ from tests.simulator.clock import SimClock
 from tests.simulator.loop import SimLoop
 from tests.simulator.network import Fabric, SimNetwork
 from tests.simulator.processes import SimProcess
+from tests.simulator.seeds import shifted
 from tests.simulator.trace import Trace
 from tests.simulator.workers import SimWorkers
 
@@ -81,6 +82,7 @@ def run_simulation(
 
     Raises what it raises; SimDeadlockError, SimTimeoutError; and AssertionError if anything died unseen.
     """
+    seed = shifted(seed)
     loop = SimLoop(random.Random(f"{seed}/schedule"), max_time_s=max_time_s, max_steps=max_steps)
     unseen: list[dict[str, Any]] = []
     loop.set_exception_handler(lambda _loop, context: unseen.append(context))
