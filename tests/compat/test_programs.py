@@ -12,11 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.release import unpack
+from tests.support.release import PACKAGES, unpack_packages
 
 pytestmark = pytest.mark.process
 
-PACKAGES = ("protos", "common", "client", "services", "coordinator", "broker", "cli")
 RELEASES = sorted(script.parents[1] for script in Path(__file__).parent.glob("*/programs/run.sh"))
 
 
@@ -26,7 +25,7 @@ def test_what_ran_with_an_earlier_release_runs(release: Path, tmp_path: Path) ->
     own = {name: value for name, value in os.environ.items() if not name.startswith("STREAM")}
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     if commit := os.environ.get("RELEASE"):
-        source = unpack(commit, tmp_path / "source")  # whole, because a release may lack a package
+        source = unpack_packages(commit, tmp_path / "source")
         own["PYTHONPATH"] = os.pathsep.join(str(source / each) for each in PACKAGES)
     done = subprocess.run(
         ["bash", programs / "run.sh", programs, tmp_path],

@@ -5,8 +5,9 @@ import subprocess
 
 from tests.support.source import ROOT
 
-LAST_RELEASE, LAST_VERSION = "82b07804", "0.4.0"
+LAST_RELEASE, LAST_VERSION = "80a34cd3", "0.5.0"
 RELEASE = os.environ.get("RELEASE") or LAST_RELEASE
+PACKAGES = ("protos", "common", "client", "services", "coordinator", "broker", "cli")
 
 
 def unpack(commit, folder, *paths):
@@ -20,3 +21,11 @@ def unpack(commit, folder, *paths):
     folder.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     return folder
+
+
+def unpack_packages(commit, folder):
+    """Write those of the product's packages that the commit has into the folder."""
+    command = ["git", "ls-tree", "--name-only", commit, *PACKAGES]
+    # `unpack` explains a commit that is missing.
+    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    return unpack(commit, folder, *listed.stdout.split())

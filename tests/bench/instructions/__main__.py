@@ -22,10 +22,9 @@ from pathlib import Path
 
 from tests.bench.instructions import callgrind
 from tests.bench.instructions.rows import GROUPS, ROWS
-from tests.support.release import RELEASE, unpack
+from tests.support.release import PACKAGES, RELEASE, unpack_packages
 from tests.support.source import ROOT
 
-PACKAGES = ("protos", "common", "client", "coordinator", "broker")
 ACCEPTED = Path(__file__).with_name("accepted.toml")
 TOLERANCE = 1.05
 IN_MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
@@ -33,7 +32,7 @@ IN_MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 def count(source, library, groups, *, profiles):
     """Run the scene on the packages in `source`, and return the counts of each workload of each group."""
-    paths = [source / each for each in PACKAGES]
+    paths = [source / each for each in PACKAGES if (source / each).exists()]
     variables = {"PATH": os.environ["PATH"], "PYTHONHASHSEED": "0", "STREAMKEEP_PURE_PYTHON": "1"}
     variables["PYTHONPATH"] = os.pathsep.join(map(str, [*paths, ROOT]))
     # Compiling takes several times as long under Callgrind.
@@ -55,7 +54,7 @@ def measure(commits, groups, *, profiles=False):
     """Return the costs of each row for each commit. None stands for this checkout."""
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor() as pool:
         callgrind.build_library(library := Path(folder, "meter.so"), profiles=profiles)
-        sources = [ROOT if each is None else unpack(each, Path(folder, each), *PACKAGES) for each in commits]
+        sources = [ROOT if each is None else unpack_packages(each, Path(folder, each)) for each in commits]
         counts = list(pool.map(partial(count, library=library, groups=groups, profiles=profiles), sources))
     return [{name: row.costs(each) for name, row in ROWS.items() if row.group in groups} for each in counts]
 

@@ -3,14 +3,12 @@
 import os
 
 from tests.bench.peers.streamkeep import Streamkeep
-from tests.support.release import RELEASE, unpack
-
-PACKAGES = ("protos", "common", "client", "coordinator", "broker")
+from tests.support.release import PACKAGES, RELEASE, unpack_packages
 
 
 def unpack_release(work, commit=RELEASE):
     """Take a commit from this repository's history, and return the variables that make Python import it."""
-    source = unpack(commit, work / f"source-{commit}", *PACKAGES)
+    source = unpack_packages(commit, work / f"source-{commit}")
     return {"PYTHONPATH": os.pathsep.join(str(source / each) for each in PACKAGES)}
 
 

@@ -15,31 +15,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.compat.gate.selection import QUICK, SUITES, differing_files
 from tests.compat.gate.waivers import is_within, problems, read_waivers
-from tests.support.release import LAST_RELEASE, LAST_VERSION, RELEASE, unpack
+from tests.support.release import LAST_RELEASE, LAST_VERSION, PACKAGES, RELEASE, unpack
 from tests.support.source import ROOT
 
 HERE = Path(__file__).parent
-SUITES = (
-    "tests/unit/streams",
-    "tests/unit/testing_kit",
-    "tests/integration",
-    "tests/authorization",
-    "tests/security",
-    "tests/connectors",
-)
-QUICK = (
-    "tests/unit/streams",
-    "tests/unit/testing_kit",
-    "tests/authorization",
-    "tests/integration/cli/test_cli_shapes.py",
-    "tests/integration/cli/test_cli_sql.py",
-    "tests/integration/connect/test_schemas.py",
-    "tests/integration/test_admin.py",
-    "tests/integration/test_blocking.py",
-    "tests/security/test_tokens.py",
-)
-"""What CI runs. It should take at most four minutes on two cores."""
 FROM_RELEASE = (
     "tests",
     "docs",
@@ -53,7 +34,7 @@ FROM_RELEASE = (
 )
 OWN_VARIABLES = ("MAKEFLAGS", "ONLY", "RELEASE", "CHECKOUT")
 """The release's tests would take these for their own."""
-PRODUCT = ("protos", "common", "client", "services", "coordinator", "broker", "cli", "deploy", "scripts")
+PRODUCT = (*PACKAGES, "deploy", "scripts")
 PLUGINS = ("moved_plugin", "outcomes_plugin")
 
 
@@ -99,7 +80,7 @@ def main():
     parser.add_argument("--checkout", type=Path, help="test another checkout's code, after its `make setup`")
     parser.add_argument("--workers", default="auto", help="the number of pytest processes")
     options = parser.parse_args()
-    selection = QUICK if options.only == ["quick"] else [each.rstrip("/") for each in options.only] or SUITES
+    selection = [each.rstrip("/") for each in options.only] or SUITES
     checkout = (options.checkout or ROOT).resolve()
     try:
         waivers = current_waivers() if (RELEASE, checkout) == (LAST_RELEASE, ROOT) else []
@@ -109,6 +90,8 @@ def main():
         folder = Path(name)
         folder.chmod(0o755)  # Under root, PostgreSQL runs as another user, and may be installed in here.
         lay_out(folder, checkout)
+        if selection == ["quick"]:
+            selection = differing_files(QUICK, folder, checkout)
         if any(is_within(each, ["tests/connectors"]) for each in selection):
             subprocess.run([folder / "tests/connectors/servers.sh"], check=True)
         outcomes = run_tests(checkout / ".venv/bin/python", folder, selection, options.workers)

@@ -5,43 +5,25 @@ It runs among a release's tests, so it imports nothing from today's.
 
 import sys
 from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
-
-def _into(package, names):
-    return {f"streamkeep.{name}": f"{package}.{name}" for name in names.split()}
-
-
-MOVED = {
-    **_into("streamkeep_services", "gateway registry web"),
-    **_into("streamkeep_services.gateway", "relay"),
-    **_into("streamkeep._cluster", "client cluster_view connections coordinators metadata_cache routing"),
-    **_into("streamkeep._program", "references stop_signals user_functions user_values"),
-    **_into("streamkeep._topics", "applications compacted dead_letters hidden_topics"),
-    **_into("streamkeep.mirror", "companions durability"),
-    "streamkeep.schema_formats": "streamkeep._schema_formats",
-}
-STUBS = "streamkeep.gateway.v1"
-"""These are public, and have stayed where they were."""
+MOVED = {}
+"""Maps the last release's path of a module or package to today's."""
 
 
 def current_name(name):
     """Return where the module is now, or None if it has not moved."""
-    top = ".".join(name.split(".")[:2])
-    if top not in MOVED or f"{name}.".startswith(f"{STUBS}."):
-        return None
-    return MOVED[top] + name.removeprefix(top)
+    for earlier, current in MOVED.items():
+        if f"{name}.".startswith(f"{earlier}."):
+            return current + name.removeprefix(earlier)
+    return None
 
 
 class Aliases:
     """Both paths give the same module, so that a test's patch reaches the product."""
 
     def find_spec(self, name, _path, _target=None):
-        if name == STUBS:
-            return PathFinder.find_spec(
-                name, [f"{each}/gateway" for each in sys.modules["streamkeep"].__path__]
-            )
         current = current_name(name)
         return ModuleSpec(name, self) if current and find_spec(current) else None
 
@@ -52,5 +34,4 @@ class Aliases:
         sys.modules[module.__name__] = import_module(current_name(module.__name__))
 
 
-if find_spec("streamkeep_services"):  # The checkout under test may be an earlier one.
-    sys.meta_path.insert(0, Aliases())
+sys.meta_path.insert(0, Aliases())

@@ -1,12 +1,14 @@
 """The gate fails for a released test that fails, unless a valid waiver names it, and for a stale waiver."""
 
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.compat.gate.__main__ import current_waivers, run_tests
+from tests.compat.gate.selection import QUICK, SUITES, differing_files
 from tests.compat.gate.waivers import REASONS, Waiver, problems, read_waivers
-from tests.support.release import unpack
+from tests.support.release import LAST_RELEASE, unpack
 
 OUTCOMES = {"t/a.py::one[1]": "failed", "t/a.py::two": "passed", "t/b.py": "failed"}
 SUITE = """
@@ -23,15 +25,13 @@ def test_fails_afterwards(leaking): pass
 """
 OLD_PATHS = """
 def test_paths(monkeypatch):
-    from streamkeep import Client, metadata_cache
-    from streamkeep.client import Client as Earlier
-    from streamkeep.gateway.v1 import gateway_pb2
+    import moved_plugin
+
+    moved_plugin.MOVED["streamkeep.relay"] = "streamkeep_services.gateway.relay"
     from streamkeep_services.gateway.relay import budget
 
     monkeypatch.setattr("streamkeep.relay.budget.MAX_TAILS", -1)
-    assert (Earlier, budget.MAX_TAILS) == (Client, -1)
-    assert metadata_cache.__name__ == "streamkeep._cluster.metadata_cache"
-    assert gateway_pb2.DESCRIPTOR.package == "streamkeep.gateway.v1"
+    assert budget.MAX_TAILS == -1
 """
 
 
@@ -94,7 +94,7 @@ def test_failures_of_imports_and_teardowns_count(tmp_path, workers):
 
 
 @pytest.mark.process
-def test_a_released_test_finds_moved_modules_and_the_stubs_at_their_old_paths(tmp_path):
+def test_a_released_test_finds_moved_modules_at_their_old_paths(tmp_path):
     (tmp_path / "test_a.py").write_text(OLD_PATHS)
     assert run_tests(sys.executable, tmp_path, ["."], "0") == {"test_a.py::test_paths": "passed"}
 
@@ -102,3 +102,23 @@ def test_a_released_test_finds_moved_modules_and_the_stubs_at_their_old_paths(tm
 def test_a_clone_without_the_release_is_told_what_to_do(tmp_path):
     with pytest.raises(SystemExit, match="git fetch --unshallow"):
         unpack("0" * 8, tmp_path)
+
+
+def test_the_last_release_has_every_path_of_the_gate(tmp_path):
+    unpack(LAST_RELEASE, tmp_path, "tests")
+    assert [each for each in (*SUITES, *QUICK) if not (tmp_path / each).exists()] == []
+
+
+@pytest.mark.parametrize("change", [Path.unlink, lambda path: path.write_text("edited")])
+@pytest.mark.parametrize(
+    ("changed", "expected"), [("t/test_a.py", "ac"), ("t/table.py", "abc"), ("t/test_c.py", "c")]
+)
+def test_a_released_file_is_left_out_only_if_todays_suite_repeats_it(tmp_path, change, changed, expected):
+    files = {"test_a.py": "", "test_b.py": "", "test_c.py": "run('examples/shop.py')", "table.py": ""}
+    release, today = tmp_path / "release", tmp_path / "today"
+    for root in (release, today):
+        (root / "t").mkdir(parents=True)
+        for name, text in files.items():
+            (root / "t" / name).write_text(text)
+    change(today / changed)
+    assert differing_files(["t"], release, today) == [f"t/test_{each}.py" for each in expected]

@@ -14,7 +14,7 @@ from streamkeep_chart import record
 from streamkeep_chart.ownership import Limit, Login, leftovers, owned, report, steps, wanted_by
 from streamkeep_chart.plan import JobError
 from streamkeep_common.authorization.authorizer import Authorizer
-from tests.support.release import RELEASE, unpack
+from tests.support.release import unpack
 from tests.unit.deploy.chart import CHART, NAME, SWITCHES, MemoryNamespace, named, plan_of, pod_of, release
 from tests.unit.deploy.manifests import of_kind
 
@@ -173,6 +173,6 @@ def test_neither_pruning_nor_the_registry_restarts_a_server():
 
 def test_the_reused_values_of_a_chart_without_pruning_leave_it_off(tmp_path):
     chart, defaults = shutil.copytree(CHART, tmp_path / "chart"), "deploy/helm/streamkeep/values.yaml"
-    shutil.copy(unpack(RELEASE, tmp_path, defaults) / defaults, chart)
+    shutil.copy(unpack("82b07804", tmp_path, defaults) / defaults, chart)
     program = named(release({}, chart=chart), "ConfigMap", f"{NAME}-provision")
     assert json.loads(program["data"]["plan.json"])["prune"] is False

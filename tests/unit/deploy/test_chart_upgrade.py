@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from tests.support.release import RELEASE, unpack
 from tests.unit.deploy.chart import CHART, SWITCHES, plan_of, release
 
@@ -14,9 +16,10 @@ def test_the_console_takes_over_no_user():
     assert "User:console-registry" not in [each["principal"] for each in plan.acls]
 
 
-def test_reused_values_need_none_of_the_new_defaults(tmp_path):
+@pytest.mark.parametrize("commit", ["82b07804", RELEASE])
+def test_reused_values_need_none_of_the_new_defaults(tmp_path, commit):
     chart, defaults = shutil.copytree(CHART, tmp_path / "chart"), "deploy/helm/streamkeep/values.yaml"
-    shutil.copy(unpack(RELEASE, tmp_path, defaults) / defaults, chart)
+    shutil.copy(unpack(commit, tmp_path, defaults) / defaults, chart)
     reused, fresh = (
         {(it["kind"], it["metadata"]["name"]) for it in release(VALUES, chart=each)}
         for each in (chart, CHART)
