@@ -25,7 +25,10 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 @dataclass(frozen=True)
 class Step:
-    """A command that starts when the steps named in `after` have ended, whether or not they passed."""
+    """A command that starts when the steps named in `after` have ended, whether or not they passed.
+
+    In the command, `{steps}` stands for the names of all steps of the run.
+    """
 
     name: str
     command: str
@@ -39,9 +42,9 @@ class Step:
 
 PYTEST = ".venv/bin/pytest --dist worksteal -q --durations 10"
 STEPS = (
-    Step("install", ".ci/install", is_essential=True),
+    Step("install", ".ci/install {steps}", is_essential=True),
     Step("check", "make check", is_essential=True),
-    Step("quick", f"{PYTEST} -n auto --suite quick", ("install", "check")),
+    Step("quick", "make test", ("install", "check")),
     # `make kubernetes` then finds every layer in the cache.
     Step(
         "image",
@@ -77,6 +80,7 @@ class Running:
         print(f"=== {step.name} started: {step.command}", flush=True)
         self.step = step
         self._started_s = time.perf_counter()
+        self._cpu_s = 0.0
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - `finish` closes it
         self.process = subprocess.Popen(
             shlex.split(step.command),
@@ -91,9 +95,18 @@ class Running:
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, number)
 
+    def has_ended(self, *, wait: bool = False) -> bool:
+        """Unlike `Popen.poll`, this learns the CPU time, with that of each child that was waited for."""
+        if self.process.returncode is None:
+            pid, status, usage = os.wait4(self.process.pid, 0 if wait else os.WNOHANG)
+            if pid:
+                self.process.returncode = os.waitstatus_to_exitcode(status)
+                self._cpu_s = usage.ru_utime + usage.ru_stime
+        return self.process.returncode is not None
+
     def is_gone(self) -> bool:
         """Whether its children have ended too. `make` can exit while one still cleans up."""
-        self.process.poll()
+        self.has_ended()
         try:
             os.killpg(self.process.pid, 0)
         except ProcessLookupError:
@@ -103,9 +116,10 @@ class Running:
     def finish(self) -> str:
         """End what it left running, print its output, and return a line for the summary."""
         self.send(signal.SIGKILL)
-        code = self.process.wait()
+        self.has_ended(wait=True)
+        code, elapsed_s = self.process.returncode, time.perf_counter() - self._started_s
         verdict = f"FAILED with status {code}" if code else "passed"
-        line = f"{self.step.name} {verdict} after {time.perf_counter() - self._started_s:.0f} s"
+        line = f"{self.step.name} {verdict} after {elapsed_s:.0f} s, with {self._cpu_s:.0f} s of CPU time"
         with self._output as output:
             output.seek(0)
             text = output.read().decode(errors="replace")
@@ -141,7 +155,7 @@ def run(steps: Sequence[Step]) -> int:
     failed: list[Step] = []
     try:
         while not signals:
-            for each in [each for each in running if each.process.poll() is not None]:
+            for each in [each for each in running if each.has_ended()]:
                 running.remove(each)
                 ended[each.step.name] = each.finish()
                 if each.process.returncode:
@@ -165,7 +179,11 @@ def choose(steps: Sequence[Step], names: Collection[str]) -> list[Step]:
     for step in steps:
         earlier[step.name] = set(step.after).union(*(earlier[name] for name in step.after))
     return [
-        replace(step, after=tuple(name for name in names if name in earlier[step.name]))
+        replace(
+            step,
+            command=step.command.format(steps=" ".join(names)),
+            after=tuple(name for name in names if name in earlier[step.name]),
+        )
         for step in steps
         if step.name in names
     ]

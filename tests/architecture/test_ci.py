@@ -1,5 +1,6 @@
 """CI's steps run side by side, and none can fail or be left running unnoticed."""
 
+import re
 import signal
 import subprocess
 import sys
@@ -33,6 +34,7 @@ def test_a_run_passes_only_if_every_step_ran_and_passed(options, status, later):
         output = run.stdout.read()
     assert run.returncode == status
     assert later in output.partition("=== summary")[2]
+    assert bool(re.search(r"b passed after \d+ s, with \d+ s of CPU time", output)) == (later == "b passed")
     assert ("\n42\n" in output) == (later == "b passed")
 
 
@@ -53,6 +55,7 @@ def test_an_interrupted_run_lets_its_steps_clean_up_and_leaves_nothing(tmp_path,
 def test_a_step_that_is_named_runs_alone_after_the_installation():
     chosen = choose(STEPS, names_to_run(["kubernetes"]))
     assert {step.name: step.after for step in chosen} == {"install": (), "kubernetes": ("install",)}
+    assert chosen[0].command == ".ci/install install kubernetes"
 
 
 def test_steps_keep_their_order_when_those_between_them_are_left_out():

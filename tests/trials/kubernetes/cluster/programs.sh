@@ -1,22 +1,26 @@
 #!/usr/bin/env bash
-# Installs what the cluster, its image and the tests of deploy/ need. Needs root, Debian 12 and micromamba.
+# Installs programs unless they are there already. Needs root, Debian 12 and micromamba.
+#   programs.sh            all that the cluster and its image need
+#   programs.sh manifests  only Kustomize and Helm, for the tests of deploy/
 set -euo pipefail
 dir=${KUBE_DIR:-/tmp/kube}
 mkdir -p "$dir/log"
 
+# It adds to an existing environment, because tests may be using its other programs.
+add() { # PROGRAM PACKAGE...
+  [ -x "$dir/env/bin/$1" ] && return
+  local action=(create)
+  [ -d "$dir/env/conda-meta" ] && action=(install --freeze-installed)
+  MAMBA_ROOT_PREFIX=$dir/cache micromamba "${action[@]}" -qy -p "$dir/env" -c conda-forge "${@:2}" \
+    >>"$dir/log/programs.log" 2>&1
+  rm -rf "$dir/cache"
+}
+
+add helm 'kubernetes-helm=4' kustomize
+[ "${1:-}" = manifests ] && exit
+
 # 1.34 takes cgroup v1 and Debian's containerd 1.6. Later releases warn or refuse.
-if [ ! -x "$dir/env/bin/kubelet" ] || [ ! -x "$dir/env/bin/kustomize" ]; then
-  rm -rf "$dir/env"
-  MAMBA_ROOT_PREFIX=$dir/cache micromamba create -qy -p "$dir/env" -c conda-forge \
-    'kubernetes=1.34' etcd coredns kustomize >"$dir/log/programs.log" 2>&1
-  rm -rf "$dir/cache"
-fi
-# Added to the environment, because tests may be using its other programs.
-if [ ! -x "$dir/env/bin/helm" ]; then
-  MAMBA_ROOT_PREFIX=$dir/cache micromamba install -qy -p "$dir/env" -c conda-forge --freeze-installed \
-    'kubernetes-helm=4' >>"$dir/log/programs.log" 2>&1
-  rm -rf "$dir/cache"
-fi
+add kubelet 'kubernetes=1.34' etcd coredns
 missing=()
 for package in containerd runc containernetworking-plugins iptables iproute2 busybox-static jq \
   buildah mmdebstrap prometheus; do
