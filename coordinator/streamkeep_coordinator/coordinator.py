@@ -11,6 +11,7 @@ from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock, Disk, Network, Service, Worker, Workers
 from streamkeep_common.seams.claimed_disk import ClaimedDisk
+from streamkeep_common.seams.names import NO_NAMES, Names
 from streamkeep_common.seams.running_time import RunningClock
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics, event_loop_lag
@@ -71,6 +72,7 @@ class Coordinator:
         metrics: Metrics,
         on_failure: Callable[[Exception], None],
         origins: Mapping[str, Origin] | None = None,
+        names: Names = NO_NAMES,
     ) -> None:
         self._settings = settings
         self._origins = origins or {}
@@ -80,6 +82,7 @@ class Coordinator:
         self._rng = rng
         self._disk = ClaimedDisk(disk)
         self._network = network
+        self._names = names
         self._workers = workers
         self._registry = metrics
         self._metrics = CoordinatorMetrics(metrics)
@@ -173,6 +176,7 @@ class Coordinator:
     async def _listen(
         self, listeners: Listeners, services: Sequence[Service], images: Images, quorum: QuorumShell
     ) -> None:
+        self._names.follow(lambda: images.committed)
         self._access.start()
         services = self._access.guard(services, COORDINATOR_RULES)
         await listeners.start(
