@@ -10,7 +10,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 
-UNLISTED = {"share_dead_letters": "off"}
+UNLISTED = {"share_dead_letters": "off", "retain_for": ""}
 """The settings that 0.2.0 does not list, with the values that match its behavior."""
 
 

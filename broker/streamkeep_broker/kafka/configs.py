@@ -32,6 +32,7 @@ from streamkeep_common.settings.kafka_names import (
     ConfigType,
     TopicConfig,
 )
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_proto.v1.settings_pb2 import FROM_CLUSTER, FROM_COORDINATOR, FROM_DEFAULT
 
 _BROKER_NAMES: Final = {row.setting: row.name for row in BROKER_CONFIGS.values()}
@@ -126,6 +127,15 @@ def check_stays_tiered(image: ClusterImage, topic: TopicImage, changes: SettingC
     if "tier" not in changes.set and topic.settings.get("tier") == "on" != after.settings.get("tier"):
         raise InvalidSettingError(
             f"The request omits remote.storage.enable, which would stop the uploads of {topic.name}. List it."
+        )
+
+
+def check_stays_retained(topic: TopicImage, changes: SettingChanges) -> None:
+    """Refuse to replace a topic's configs with a list that would release its unread records by omission."""
+    if topic.settings.get(RETAIN_FOR) and RETAIN_FOR not in changes.set:
+        raise InvalidSettingError(
+            f"The request omits streamkeep.retain.for, which would let {topic.name} delete unread records. "
+            "List it, with an empty value if you mean that."
         )
 
 

@@ -82,8 +82,8 @@ class TopicConfig:
         """Convert a setting's value from Streamkeep's format to the Kafka config value."""
         if self.type is ConfigType.DOUBLE:
             return str(float(text))
-        if self.type is ConfigType.LIST and text == NO_CLEANUP:
-            return ""
+        if self.type is ConfigType.LIST:
+            return "" if (self.setting, text) == ("cleanup_policy", NO_CLEANUP) else text
         if text == str(_UNBOUNDED) or (self.max_is_unbounded and text == "-1"):
             return str(MAX_LONG)
         return next((word for word, ours in self.words.items() if ours == text), text)
@@ -165,6 +165,7 @@ _ROWS: Final = (
     TopicConfig("streamkeep.catch.up.rate.bytes", "catch_up_rate_bytes", ConfigType.LONG),
     TopicConfig("streamkeep.durability", "durability", ConfigType.STRING),
     TopicConfig("streamkeep.min.free.bytes", "min_free_bytes", ConfigType.LONG),
+    TopicConfig("streamkeep.retain.for", "retain_for", ConfigType.LIST),
     TopicConfig("streamkeep.tier.upload.ms", "tier_upload_ms", ConfigType.LONG),
 )
 TOPIC_CONFIGS: Final = {row.name: row for row in _ROWS}

@@ -8,7 +8,7 @@ from typing import Literal
 
 from streamkeep_common.limits import GIB, KIB, MAX_BATCH_BYTES, MAX_REPLICATION_FACTOR, MAX_SEGMENT_BYTES
 from streamkeep_common.settings.table import SettingsTable
-from streamkeep_common.settings.types import Choice, Integer, Ratio, Words, duration, size
+from streamkeep_common.settings.types import Choice, GroupNames, Integer, Ratio, Words, duration, size
 
 COMPACT, DELETE, NO_CLEANUP = "compact", "delete", "none"
 
@@ -23,6 +23,9 @@ TIER_SETTINGS = frozenset({"tier", "local_retention_ms", "local_retention_bytes"
 TOTAL_RETENTION = -2
 """The value of a local retention limit that keeps on disk whatever the topic retains."""
 
+RETAIN_FOR = "retain_for"
+
+_GROUPS = GroupNames(max_names=32)
 _LONGEST_MS = 2**53
 _LARGEST_BYTES = 2**53
 _FOREVER = ((-1, "forever"),)
@@ -197,8 +200,21 @@ TOPIC_SETTINGS = SettingsTable(
             "off",
             "Whether brokers may write the dead letters of share groups to this topic.",
         ),
+        (
+            RETAIN_FOR,
+            _GROUPS,
+            "",
+            "The groups, queues, share groups, sinks (`connect.NAME`) and Streams applications that must "
+            "finish a record before it is deleted by age, or a tombstone before it is removed. Their offsets "
+            "in the topic never expire. retention_bytes does not wait for them.",
+        ),
     ],
 )
+
+
+def retained_for(settings: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the groups that retention waits for. The settings of an older cluster have no such list."""
+    return _GROUPS.parse(settings.get(RETAIN_FOR, ""))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,6 +245,7 @@ class TopicSettings:
     local_retention_bytes: int
     tier_upload_ms: int
     share_dead_letters: Literal["off", "on"]
+    retain_for: tuple[str, ...]
 
     @property
     def compacts(self) -> bool:

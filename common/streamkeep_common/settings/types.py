@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from streamkeep_common.limits import GIB, KIB, MIB
+from streamkeep_common.limits import GIB, KIB, MAX_GROUP_NAME, MIB
 from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 
 _SIZES_BYTES = {"B": 1, "KiB": KIB, "MiB": MIB, "GiB": GIB, "TiB": 1024 * GIB}
@@ -141,6 +141,31 @@ class Words:
 
     def format(self, value: str) -> str:
         return value
+
+
+@dataclass(frozen=True, slots=True)
+class GroupNames:
+    """A setting type for the names of groups, which need not exist. The list may be empty."""
+
+    max_names: int
+
+    @property
+    def description(self) -> str:
+        return f"names of groups, at most {self.max_names} separated by commas"
+
+    def parse(self, text: str) -> tuple[str, ...]:
+        """Return the names in their order, without repetitions."""
+        names = [each.strip() for each in text.split(",", self.max_names)] if text.strip() else []
+        if len(names) > self.max_names:
+            raise ValueError(f"expected {self.description}")
+        if not all(0 < len(each) <= MAX_GROUP_NAME and each.isprintable() for each in names):
+            raise ValueError(
+                f"expected names of 1 to {MAX_GROUP_NAME} printable characters between the commas"
+            )
+        return tuple(dict.fromkeys(names))
+
+    def format(self, value: Sequence[str]) -> str:
+        return ",".join(value)
 
 
 @dataclass(frozen=True, slots=True)

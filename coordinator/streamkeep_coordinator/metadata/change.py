@@ -9,6 +9,7 @@ from streamkeep_common.errors import (
     EligibleLeadersNotAvailableError,
     InternalTopicError,
     InvalidRequestError,
+    InvalidSettingError,
     UnknownTopicError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
@@ -17,6 +18,7 @@ from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.image.throttles import is_throttle
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.find import find_topic
@@ -40,6 +42,7 @@ from streamkeep_coordinator.metadata.tier_store import (
 )
 from streamkeep_coordinator.metadata.topic_settings import (
     CLEANUP_POLICY,
+    check_retain_for,
     check_settings_known,
     is_flushed,
     without_newer_defaults,
@@ -92,6 +95,11 @@ def alter_topic_defaults(
     """Change the cluster's defaults. Nothing changes if a topic that takes them could not be given them."""
     check_level(image, DEFAULTS_FEATURE_LEVEL, "a cluster-wide default")
     given = TOPIC_SETTINGS.validate(dict(request.set))
+    if given.pop(RETAIN_FOR, ""):
+        raise InvalidSettingError(
+            f"{RETAIN_FOR} cannot be a default: a topic that the groups do not read would keep everything",
+            advice=f"Set it on each topic, with `streamctl topic alter TOPIC --set {RETAIN_FOR}=GROUPS`.",
+        )
     wanted = _wanted(given, request.unset)
     check_tier_settings(image, TopicImage(b"", ""), given)
     draft = Draft(image)
@@ -172,6 +180,7 @@ def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> T
     if changed - LOCAL_SETTINGS or item.mirror_version:
         check_may_change(topic, item.mirror_version)
     check_settings_known(draft.image, given)
+    check_retain_for(topic.name, given)
     check_tier_settings(draft.image, topic, given)
     # An override can change which defaults the topic takes, which must not change its other settings.
     kept = changed_values(topic, resolve(_with_overrides(topic, wanted), draft.image.defaults))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import (
     COMPACTION_FEATURE_LEVEL,
     KAFKA_ADMIN_FEATURE_LEVEL,
@@ -11,10 +12,11 @@ from streamkeep_common.image import (
     TopicImage,
 )
 from streamkeep_common.image.defaults import BUILT_IN, lookup, taken_by
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import RETAIN_FOR_FEATURE_LEVEL, SHARE_DELIVERY_FEATURE_LEVEL
 from streamkeep_common.image.model import Defaults
 from streamkeep_common.settings import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, Origin, described
-from streamkeep_common.settings.topic import NO_CLEANUP
+from streamkeep_common.settings.topic import NO_CLEANUP, RETAIN_FOR
+from streamkeep_common.topics import is_internal
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import TopicSetting
 from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, DescribedSetting
@@ -24,6 +26,8 @@ UNCLEAN_LEADER_ELECTION = "unclean_leader_election"
 DURABILITY = "durability"
 CLEANUP_POLICY = "cleanup_policy"
 SHARE_DEAD_LETTERS = "share_dead_letters"
+
+_NEWER_SETTINGS = {SHARE_DEAD_LETTERS: SHARE_DELIVERY_FEATURE_LEVEL, RETAIN_FOR: RETAIN_FOR_FEATURE_LEVEL}
 
 
 def min_insync_replicas(topic: TopicImage) -> int:
@@ -52,18 +56,28 @@ def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> No
         check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, f"{CLEANUP_POLICY}={NO_CLEANUP}")
     for name in sorted(COMPACTION_SETTINGS.intersection(settings)):
         check_level(image, COMPACTION_FEATURE_LEVEL, f"setting {name}")
-    if SHARE_DEAD_LETTERS in settings:
-        check_level(image, SHARE_DELIVERY_FEATURE_LEVEL, f"setting {SHARE_DEAD_LETTERS}")
+    for name in sorted(_NEWER_SETTINGS.keys() & settings):
+        check_level(image, _NEWER_SETTINGS[name], f"setting {name}")
+
+
+def check_retain_for(topic: str, settings: Mapping[str, str]) -> None:
+    """Refuse to let the cleanup of an internal topic depend on a group."""
+    if settings.get(RETAIN_FOR) and is_internal(topic):
+        raise InvalidSettingError(
+            f"{topic} has the name of an internal topic, which cannot have {RETAIN_FOR}"
+        )
 
 
 def without_newer_defaults(image: ClusterImage, settings: Mapping[str, str]) -> dict[str, str]:
-    """Leave out `share_dead_letters=off` below its feature level, where an older server could not load it.
+    """Leave out a setting's default below its feature level, where an older server could not load it.
 
     Programs that write back all the settings that they have read give it without meaning to.
     """
-    if image.feature_level >= SHARE_DELIVERY_FEATURE_LEVEL or settings.get(SHARE_DEAD_LETTERS) != "off":
-        return dict(settings)
-    return {name: value for name, value in settings.items() if name != SHARE_DEAD_LETTERS}
+    return {
+        name: value
+        for name, value in settings.items()
+        if image.feature_level >= _NEWER_SETTINGS.get(name, 0) or value != BUILT_IN[name]
+    }
 
 
 def _value(topic: TopicImage, name: str) -> str:

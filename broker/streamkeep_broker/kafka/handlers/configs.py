@@ -18,7 +18,12 @@ from streamkeep_broker.kafka.broker_configs import (
     describe_cluster_configs,
 )
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.configs import check_stays_tiered, describe_topic, setting_changes
+from streamkeep_broker.kafka.configs import (
+    check_stays_retained,
+    check_stays_tiered,
+    describe_topic,
+    setting_changes,
+)
 from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder
 from streamkeep_broker.kafka.handlers.group_configs import GroupConfigs
 from streamkeep_broker.kafka.handlers.topics import (
@@ -62,6 +67,7 @@ from streamkeep_common.image import TopicImage
 from streamkeep_common.image.defaults import BUILT_IN
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
 from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
@@ -296,11 +302,14 @@ class ConfigHandlers(Handlers):
             )
             if resets_others and topic is not None:
                 check_stays_tiered(image, topic, changes)
+                check_stays_retained(topic, changes)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(name, changes.ignored)
         if resets_others:
-            changes.unset = [each.name for each in TOPIC_SETTINGS if each.name not in changes.set]
+            # The coordinator may have a retain_for that this broker has not seen, or not know the setting.
+            kept = {*changes.set} if topic and RETAIN_FOR in topic.overrides else {*changes.set, RETAIN_FOR}
+            changes.unset = [each.name for each in TOPIC_SETTINGS if each.name not in kept]
             changes.unset_configs = list(IGNORED_CONFIGS)
         changes.add_timestamp_limits(topic)
         return AlterTopicSettings(
