@@ -155,6 +155,7 @@ class App:
         bootstrap: str | Sequence[str] = "localhost:7101",
         *,
         until: Literal["end"] | None = None,
+        finish: bool = True,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
     ) -> Metrics:
@@ -165,14 +166,21 @@ class App:
         returns. If a signal stops it before that, it commits and raises StoppedError. If the commit of a
         stopped application fails, it logs a warning, and the next run resumes from the last commit.
 
+        Add `finish=False` if more input will follow, as for a scheduled run. Windows, joins and timers whose
+        time has not come are then left for the next run.
+
         Raises TopologyError, ProcessingError, StateError, or the SDK's errors. If the cluster becomes
         unavailable after the start, the application waits for it. `tls` and `credentials` are the same as for
         `streamkeep.Client`.
         """
         if until not in (None, "end"):
             raise ValueError(f"until must be 'end' or None, not {until!r}")
+        if not finish and until is None:
+            raise ValueError("finish=False needs until='end'; no other run closes its windows early")
         client = Client(bootstrap, tls=tls, credentials=credentials)
-        run = Run(plan(self._graph), self._options, client, self._stopping, self._state)
+        run = Run(
+            plan(self._graph), replace(self._options, finishes=finish), client, self._stopping, self._state
+        )
         with self._running(self._state):
             self._metrics = run.metrics
             try:

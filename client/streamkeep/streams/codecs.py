@@ -20,7 +20,7 @@ from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, S
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
-from streamkeep.streams.keys import KeyVariants, canonical_json, encode_sorted
+from streamkeep.streams.keys import KeyDefaults, KeyVariants, canonical_json, encode_sorted
 from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
 
 T = TypeVar("T")
@@ -60,6 +60,8 @@ class Codec:
     """The user's serializer, if the codec was made from one."""
     stored: StoredJson | None = None
     """What implements `encode_state`, if the format is JSON."""
+    defaults: KeyDefaults | None = None
+    """Set for JSON keys that can contain a dataclass."""
 
     @property
     def read(self) -> Callable[[bytes], Any]:
@@ -119,8 +121,13 @@ def key_codec(given: Any) -> Codec:
     variants = KeyVariants(given, codec.read) if KeyVariants.are_needed(given) else None
     canonical = canonical_json(codec.read) if variants is None else variants.serialize
     write = partial(_encode_checked_key, codec.read) if _can_change(given) else encode_sorted
-    encode = write if _has_one_serialization(given) else lambda key: canonical(write(key))
-    return replace(codec, encode=encode, canonical=canonical, variants=variants)
+    if _has_one_serialization(given):
+        return replace(codec, encode=write, canonical=canonical)
+    defaults = KeyDefaults(given, codec.read)
+    whole = defaults.before(canonical)
+    return replace(
+        codec, encode=lambda key: whole(write(key)), canonical=whole, variants=variants, defaults=defaults
+    )
 
 
 def _read_text_key(read: Callable[[bytes], Any], data: bytes) -> Any:

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from streamkeep.datatypes.defaults import with_defaults
 from streamkeep.producer.arguments import HeadersArgument, header_pairs
 from streamkeep.streams.codecs import UNTYPED, Codec, codec_of, skipping_none
 from streamkeep.streams.engine.context import Write
@@ -136,7 +137,7 @@ class Driver:
 def _encoded(codec: Codec, value: object) -> bytes | None:
     if value is None or isinstance(value, bytes):
         return value
-    return (UNTYPED if codec.name == "bytes" else codec).encode(value)
+    return (UNTYPED if codec.name == "bytes" else codec).encode(with_defaults(value))
 
 
 def _text_or_bytes(data: bytes) -> str | bytes:

@@ -246,10 +246,18 @@ class Stream(Generic[K, V]):
         return self._aggregate(FoldReducer(start, add, merge, state), name, expire_after)
 
     def window(
-        self, window: WindowSpec, *, grace: Duration = "0s", emit: Literal["final", "updates"] = "final"
+        self,
+        window: WindowSpec,
+        *,
+        grace: Duration = "0s",
+        emit: Literal["final", "updates"] = "final",
+        allowed_lateness: Duration = "0s",
     ) -> Windows[K, V]:
         """Group each key's records into windows by event time. A window accepts records until `grace` after
         its end, and then emits its result once. With `emit="updates"`, it emits running results instead.
+
+        `allowed_lateness` keeps a tumbling, hopping or daily window for that much longer, as in Flink. Late
+        records then bring a corrected result, which replaces the earlier one and must not be added to it.
         """
         if not isinstance(window, WindowSpec):
             raise TypeError(
@@ -258,7 +266,13 @@ class Stream(Generic[K, V]):
         if emit not in ("final", "updates"):
             raise ValueError(f"emit must be 'final' or 'updates', not {emit!r}")
         window = replace(window, grace_ms=duration_ms(grace, "grace"), emits_updates=emit == "updates")
-        return Windows(self._graph, self._step, window)
+        lateness_ms = duration_ms(allowed_lateness, "allowed_lateness")
+        if lateness_ms and window.kind != "fixed":
+            raise ValueError(
+                f"allowed_lateness needs tumbling, hopping or daily windows; give {window.kind} windows a "
+                "longer grace"
+            )
+        return Windows(self._graph, self._step, replace(window, lateness_ms=lateness_ms))
 
     def process(
         self,
@@ -291,6 +305,7 @@ class Stream(Generic[K, V]):
         on: Callable[[V], L | None] | None = None,
         within: Duration | None = None,
         grace: Duration = "0s",
+        latest: bool = False,
         value: Format[W] | None = None,
         name: str = "",
     ) -> Stream[K, W]:
@@ -300,7 +315,8 @@ class Stream(Generic[K, V]):
         With a table, a record matches the row that was valid at the record's event time. If the table is the
         result of an aggregation, the record's watermark is used instead: the greatest event time that its
         source partition had reached. Each task keeps up to 32 MiB of old rows, or more if needed to cover
-        `grace`.
+        `grace`. With `latest=True`, it matches the key's latest row, whatever their times, and no old rows
+        are kept. A replay may then give other results.
 
         A table with `everywhere=True` is always read in its current state. For such a table, `on` may be a
         function that computes the lookup key from the record's value. A record fails if that key does not
@@ -310,7 +326,9 @@ class Stream(Generic[K, V]):
         kept for `within` plus `grace`. A result has both records' headers, and the left record wins if names
         clash.
         """
-        return self._join(other, _join_of("join", merge, other, within, grace), on, value, name)
+        return self._join(
+            other, _join_of("join", merge, other, within, grace, latest=latest), on, value, name
+        )
 
     def left_join(
         self,
@@ -320,13 +338,16 @@ class Stream(Generic[K, V]):
         on: Callable[[V], L | None] | None = None,
         within: Duration | None = None,
         grace: Duration = "0s",
+        latest: bool = False,
         value: Format[W] | None = None,
         name: str = "",
     ) -> Stream[K, W]:
         """Like `join`, but a record without a match is kept: once no match can arrive any more, `merge` is
         called with None for the other side.
         """
-        return self._join(other, _join_of("left_join", merge, other, within, grace), on, value, name)
+        return self._join(
+            other, _join_of("left_join", merge, other, within, grace, latest=latest), on, value, name
+        )
 
     def outer_join(
         self,
@@ -692,12 +713,20 @@ def stored_in(topic: str, decode: Callable[[bytes], Any]) -> Reader:
 
 
 def _join_of(
-    kind: JoinKind, merge: Callable[..., Any], other: object, within: Duration | None, grace: Duration
+    kind: JoinKind,
+    merge: Callable[..., Any],
+    other: object,
+    within: Duration | None,
+    grace: Duration,
+    *,
+    latest: bool = False,
 ) -> Join:
+    if latest and isinstance(other, Stream):
+        raise TypeError("latest=True needs a table; two streams are joined by within=")
     if isinstance(other, Stream) and within is not None:
         return Join(kind, merge, duration_ms(within, "within"), duration_ms(grace, "grace"))
     if isinstance(other, Table) and within is None:
-        return Join(kind, merge, grace_ms=duration_ms(grace, "grace"))
+        return Join(kind, merge, grace_ms=duration_ms(grace, "grace"), is_latest=latest)
     raise TypeError(
         "a join takes a stream and within=, or a table without within=; check the type of the other "
         "side, and pass within= only if it is a stream"

@@ -22,6 +22,7 @@ import msgspec
 import msgspec.inspect
 
 from streamkeep.datatypes.branches import without_branch
+from streamkeep.datatypes.defaults import class_defaults, with_defaults
 from streamkeep.streams.json_types import JSON_ERRORS, is_model, without_numpy
 from streamkeep.streams.shapes import classes_in, field_names, fields_of, is_record
 
@@ -122,6 +123,22 @@ class KeyVariants:
         key. Equal keys with different JSON, such as the decimals 1.0 and 1.00, normally get the same form."""
         canonical = self._canonical(data)
         return canonical if self._stored is None else self._stored.get(canonical) or self._compact[data]
+
+
+class KeyDefaults:
+    """Adds to a JSON key the defaults of dataclass fields that its producer left out."""
+
+    def __init__(self, kind: Any, decode: Callable[[bytes], Any]) -> None:
+        self.are_declared = any(class_defaults(each) for _, each in classes_in(kind))
+        self.are_written = True
+        """False in an application that an earlier release created, whose keys keep their bytes."""
+        self.whole = _Cache(lambda data: encode_sorted(with_defaults(decode(data)))).__getitem__
+
+    def before(self, canonical: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+        """Return a function that adds the defaults to a key, and then calls `canonical`."""
+        if not self.are_declared:
+            return canonical
+        return lambda data: canonical(self.whole(data) if self.are_written else data)
 
 
 def _uncompared_fields(kind: Any) -> list[str]:

@@ -35,6 +35,8 @@ class Options:
     max_clock_skew_ms: int
     session_timeout_ms: int | None
     address: str | None = None
+    finishes: bool = True
+    """The argument `finish` of `App.run`."""
 
     def __post_init__(self) -> None:
         check_topic_name(self.name)

@@ -23,6 +23,9 @@ NO_TIME = -(2**62)
 END_OF_TIME = 2**62
 """A time that is later than every record, window and timer."""
 
+LIKELY_SECONDS = range(10**9, 10**10)
+"""Times that lie in early 1970 as milliseconds, and after 2001 as seconds."""
+
 _NAME_UNITS = ("d", "h", "m", "s", "ms")
 """Without weeks: stored state is found by step names, and those say 7d."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -50,6 +50,12 @@ class WindowSpec:
     grace_ms: int = 0
     emits_updates: bool = False
     zone: str = ""
+    lateness_ms: int = 0
+
+    @property
+    def accepts_ms(self) -> int:
+        """Return how long after its end a window accepts records."""
+        return self.grace_ms + self.lateness_ms
 
     def end_of(self, start: int) -> int:
         """Return the end of the tumbling, hopping or daily window that begins at `start`."""

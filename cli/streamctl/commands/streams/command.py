@@ -51,9 +51,12 @@ def streams() -> None:
 @click.option(
     "--until", type=click.Choice(["end"]), help="Process the existing records, close all windows, and exit."
 )
+@click.option("--no-finish", is_flag=True, help="With --until end, leave windows open for the next run.")
 @cluster_options
 @pass_invocation
-def run(invocation: Invocation, /, *, target: str, processes: int, until: Literal["end"] | None) -> None:
+def run(
+    invocation: Invocation, /, *, target: str, processes: int, until: Literal["end"] | None, no_finish: bool
+) -> None:
     """Run an application until Ctrl-C or SIGTERM, which commit first.
 
     \b
@@ -64,6 +67,8 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
     on whichever machines they run. With --processes, one that is killed is replaced, and an error in one
     stops all. The exit code is 130 after a signal.
     """
+    if no_finish and until is None:
+        raise click.UsageError("--no-finish needs --until end")
     app = load_app(target)
     from streamctl.commands.streams.pool import Pool
     from streamctl.commands.streams.running import Job, progress_line, stopping_on_signals
@@ -72,7 +77,14 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
     from streamctl.contexts.target import find_target
 
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Fail fast if there is no cluster.
-    job = Job(target, find_target(invocation).bootstrap, security_of(invocation), until, invocation.debug)
+    job = Job(
+        target,
+        find_target(invocation).bootstrap,
+        security_of(invocation),
+        until,
+        invocation.debug,
+        not no_finish,
+    )
     runner = app if processes == 1 else Pool(job, processes)
     with stopping_on_signals(runner.stop) as signals, progress_line(runner.metrics):
         if isinstance(runner, Pool):

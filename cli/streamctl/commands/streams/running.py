@@ -34,6 +34,7 @@ class Job:
     security: ClientSecurity
     until: Literal["end"] | None
     is_debug: bool
+    finish: bool = True
 
     def run(self, app: App) -> Metrics:
         """Run the application and return its metrics. If the user's code raises, print its traceback too."""
@@ -42,6 +43,7 @@ class Job:
                 return app.run(
                     self.bootstrap,
                     until=self.until,
+                    finish=self.finish,
                     tls=self.security.tls,
                     credentials=self.security.credentials,
                 )

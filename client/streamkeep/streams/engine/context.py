@@ -7,20 +7,24 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from streamkeep._topics.dead_letters import TRUNCATED
+from streamkeep.datatypes.defaults import with_defaults
 from streamkeep.producer.arguments import record_size
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.columns import Columns, Headers
+from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import ProcessingError, StateError
 from streamkeep.streams.exact import PREFIX
+from streamkeep.streams.losses import Loss
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_HEADERS_PER_RECORD
 from streamkeep_common.records import FRAME_HEADER_BYTES
 
 _MAX_MESSAGE = 1_000
+_WARNING_INTERVAL_MS = 10_000
 _EXCERPT_BYTES = 64 * KIB
 
 
@@ -65,6 +69,18 @@ class Environment:
 
     This is used to detect equal keys that are serialized differently.
     """
+    seen_defaults: dict[tuple[str, bytes], bytes] = field(default_factory=dict)
+    """Recent keys as they were serialized, by the step's name and their form with all defaults."""
+    partitioners: dict[Step, PartitionerWatch] = field(default_factory=dict)
+    warned_ms: dict[tuple[str, str], int] = field(default_factory=dict)
+
+    def may_warn(self, problem: str, place: str, *, once: bool = False) -> bool:
+        """Return whether it is time to warn of a problem in a step or topic. The caller then logs it."""
+        now_ms, last_ms = self.now_ms(), self.warned_ms.get((problem, place))
+        if last_ms is not None and (once or abs(now_ms - last_ms) < _WARNING_INTERVAL_MS):
+            return False
+        self.warned_ms[problem, place] = now_ms
+        return True
 
     def latest_time(self) -> int:
         """Return the latest event time that is still plausible: the current time plus `max_clock_skew`. Any
@@ -86,10 +102,23 @@ class Context:
     backends: Mapping[str, Backend]
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
+    losses: dict[str, Loss] = field(default_factory=dict)
+    """The task's "late" and "skipped" records, and its "dead letters"."""
 
     def write(self, write: Write) -> None:
         self.results.append(write)
         self.environment.metrics.written += len(write.values)
+
+    def count_late(self, records: int) -> None:
+        self.environment.metrics.late += records
+        self._lose("late", records)
+
+    def count_failed(self, records: int) -> None:
+        self.environment.metrics.failed += records
+        self._lose("dead letters" if self.environment.options.dead_letter_topic else "skipped", records)
+
+    def _lose(self, kind: str, records: int) -> None:
+        self.losses[kind] = self.losses.get(kind, Loss()).plus(records, self.environment.now_ms())
 
     def fail(self, step: str, batch: Columns, index: int, error: Exception) -> None:
         """Apply the error policy to a record that failed: raise ProcessingError, skip it, or write a dead
@@ -112,7 +141,7 @@ class Context:
         options = self.environment.options
         if options.errors == "stop":
             raise ProcessingError(description) from error
-        self.environment.metrics.failed += 1
+        self.count_failed(1)
         self.environment.on_skipped(description)
         if options.dead_letter_topic is not None:
             own = batch.headers[index] if batch.headers else ()
@@ -144,6 +173,6 @@ def _readable(data: bytes | None, decode: Callable[[bytes], Any] | None) -> byte
 def _encode_or_repr(value: Any) -> bytes | None:
     """Encode a key or value for a dead letter, falling back to its `repr` if it cannot be encoded."""
     try:
-        return None if value is None else encode_by_type(value)
+        return None if value is None else encode_by_type(with_defaults(value))
     except (TypeError, ValueError):
         return repr(value).encode(errors="replace")

@@ -28,9 +28,11 @@ from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows
 from streamkeep.streams.errors import StateError, TopologyError
-from streamkeep.streams.times import NO_TIME, instant_ms
+from streamkeep.streams.times import LIKELY_SECONDS, NO_TIME, instant_ms
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 
+_logger = get_logger(__name__)
 _MAX_CONCATENATED_RECORDS = 500
 
 
@@ -163,10 +165,22 @@ class Source(Input):
             own, errors = map_column(skipping_none(lambda value: instant_ms(self.step.config(value))), values)
             self._dropped |= errors
             times = _fill_gaps(own, max(0, self.time))
+            self._warn_of_seconds(min(filter(None, times), default=0))
             if self.step.is_table and None in batch.values:
                 timestamps = batch.timestamps_ms
         headers = [batch.headers.get(index, ()) for index in range(len(batch))] if batch.headers else None
         return Columns(keys, values, times, self._watermarks(times), headers, origin, timestamps=timestamps)
+
+    def _warn_of_seconds(self, time: int) -> None:
+        if int(time) in LIKELY_SECONDS and self.context.environment.may_warn(
+            "seconds", self.step.topic, once=True
+        ):
+            _logger.warning(
+                "time= returned %d for topic '%s', which is in 1970 because times are in milliseconds. If it "
+                "is in seconds, multiply it by 1000.",
+                time,
+                self.step.topic,
+            )
 
     def _convert(self, function: Callable[[Any], Any], column: Sequence[Any]) -> Sequence[Any]:
         if function is bytes:

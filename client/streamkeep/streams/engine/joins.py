@@ -14,6 +14,7 @@ from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.column_types import with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Headers, columns_of
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import History, Version
 from streamkeep.streams.engine.state.timeline import Timeline
@@ -36,8 +37,6 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
-_WARNING_INTERVAL_MS = 10_000
-
 
 @dataclass(frozen=True, slots=True)
 class Join:
@@ -49,6 +48,7 @@ class Join:
     merge: Callable[[Any, Any], Any]
     within_ms: int = 0
     grace_ms: int = 0
+    is_latest: bool = False
 
     def __post_init__(self) -> None:
         check_function(self.merge, self.kind, GENERATOR)
@@ -86,7 +86,7 @@ class TableLookup(StatefulOperator):
     """Joins each stream record with the table row that was valid at the record's time.
 
     Old row versions are kept up to a size limit. A record older than all of them sees the oldest table state
-    that remains.
+    that remains. With `latest=True`, each row replaces all versions of its key, and every record sees it.
     """
 
     # The stream is side 0, and the table is side 1. An aggregated table's versions are stored and looked up
@@ -97,7 +97,6 @@ class TableLookup(StatefulOperator):
         self._table_codec = step.inputs[1].value
         self._history = History(self.store)
         self._stream_time = NO_TIME
-        self._warned_ms: int | None = None
         feeding = list(step.inputs[1].upstream())
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
@@ -125,6 +124,8 @@ class TableLookup(StatefulOperator):
             return
         batch, keys = self.encode_keys(batch)
         times = self.watermarks(batch) if self._is_aggregate else batch.times
+        if self.step.config.is_latest:
+            times = [END_OF_TIME] * len(batch)
         _emit_joined(self, self.step.config, *self.apply(self._find, batch, keys, times))
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
@@ -152,7 +153,9 @@ class TableLookup(StatefulOperator):
         Versions that were still valid after the timestamp `latest` are kept even if they exceed the size
         limit.
         """
-        if self.is_full():
+        if self.step.config.is_latest:
+            self.frontier.time = max([self.frontier.time, *self._history.drop_oldest(END_OF_TIME)])
+        elif self.is_full():
             for time in self._history.drop_oldest(latest):
                 self.frontier.time = max(self.frontier.time, time)
                 if not self.is_full():
@@ -166,14 +169,27 @@ class TableLookup(StatefulOperator):
         since, data = self._history.find(key, visible) or (visible, None)
         if since > time:
             self._report_late(key, time)
+        elif data is None:
+            self._report_newer_row(key, time)
         return None if data is None else self._table_codec.decode(data)
+
+    def _report_newer_row(self, key: bytes, time: int) -> None:
+        since, data = self._history.find(key, END_OF_TIME) or (time, None)
+        if data is not None and self.context.environment.may_warn("newer row", self.step.name):
+            _logger.warning(
+                "step '%s' %s records because their key's row is newer than they are, such as one with time "
+                "%d and a row from time %d. Pass latest=True to join with the latest row, or date the rows "
+                "with table(time=...).",
+                self.step.name,
+                "finds no match for" if self.step.config.keeps_unmatched(0) else "drops",
+                time,
+                since,
+            )
 
     def _report_late(self, key: bytes, time: int) -> None:
         environment = self.context.environment
-        environment.metrics.late += 1
-        now_ms = environment.now_ms()
-        if self._warned_ms is None or abs(now_ms - self._warned_ms) >= _WARNING_INTERVAL_MS:
-            self._warned_ms = now_ms
+        self.context.count_late(1)
+        if environment.may_warn("late", self.step.name):
             _logger.warning(
                 "step '%s' may have joined the record with key %r and time %d with the wrong row, because "
                 "it keeps the table's history only from time %d. If the stream is out of order, increase "
@@ -187,13 +203,13 @@ class TableLookup(StatefulOperator):
 
     def _update(self, batch: Columns) -> None:
         batch, keys = self.encode_records(batch, 1)
-        is_computed = self._is_aggregate or self._is_joined
+        last_wins = self._is_aggregate or self._is_joined or self.step.config.is_latest
         times = self.watermarks(batch) if self._is_aggregate else batch.row_times()
         for index, (key, data, time) in enumerate(zip(keys, batch.values, times, strict=True)):
             is_tombstone = data is None and (
                 batch.origin is None or batch.origin.values[batch.row(index)] is None
             )
-            if is_tombstone or is_computed or time <= self.watermark_dated:
+            if is_tombstone or last_wins or time <= self.watermark_dated:
                 self._history.overwrite(key, time, data)
             else:
                 self._history.insert(key, time, data)
@@ -241,7 +257,9 @@ class StreamJoin(StatefulOperator):
         ):
             record = BufferedRecord(side, value, watermark, headers=headers)
             if time + self.delay_ms < watermark:
-                self.context.environment.metrics.late += 1
+                report_late(self, None, 1, time)
+            elif time + self._join.grace_ms < watermark:
+                report_partly_late(self, None, time)
             rows += self._match(key, time, record)
             self._buffer.put(time, key, [*(self._buffer.get(time, key) or ()), record])
         self._emit(rows)

@@ -4,11 +4,12 @@ state even if they were serialized differently.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.codecs import Codec, canonical_key
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
 from streamkeep.streams.engine.step import QUERIED, READING, Role, Step
@@ -55,6 +56,26 @@ def check_equal_keys_have_equal_bytes(step: Step, context: Context, keys: Iterab
         raise StateError(problem, advice=_reset_advice(context.environment.options.name))
 
 
+def warn_of_split_keys(step: Step, context: Context, keys: Iterable[bytes | None]) -> None:
+    """Warn once if an application that keeps its keys' bytes has a key with and without its defaults."""
+    defaults, environment = step.key.defaults, context.environment
+    if defaults is None or defaults.are_written or not defaults.are_declared:
+        return
+    seen = environment.seen_defaults
+    if len(seen) > _MAX_SEEN_KEYS:
+        seen.clear()
+    for key in dict.fromkeys(filter(None, keys)):
+        other = seen.setdefault((step.name, defaults.whole(key)), key)
+        if other != key and environment.may_warn("split keys", step.name, once=True):
+            _logger.warning(
+                "step '%s' splits the equal keys %r and %r, because one lacks a field's default. %s",
+                step.label,
+                other,
+                key,
+                _reset_advice(environment.options.name),
+            )
+
+
 def _reset_advice(app: str) -> str:
     return (
         "An earlier release stored equal keys separately. Rebuild the state from the inputs: "
@@ -92,6 +113,32 @@ class Placement:
         may_miss = _has_variants(step) or (len(step.inputs) > 1 and Role.SOURCE in roles)
         self._is_fatal = may_miss and self._is_repartitioned
         self._is_active = self._partitions > 1 and (may_miss or self._is_routed)
+        self._watch: PartitionerWatch | None = None
+        if (
+            self._partitions > 1
+            and Role.SOURCE in roles
+            and not self._is_active
+            and step.role is not Role.ORDER
+        ):
+            self._watch = context.environment.partitioners.setdefault(
+                step, PartitionerWatch(self._partitions)
+            )
+
+    def sample(self, keys: Sequence[bytes]) -> None:
+        """Warn once if the step works with any partitioner, but its topics are written with several."""
+        if self._watch is None or (evidence := self._watch.conflict(keys, self._partition)) is None:
+            return
+        self._watch = None
+        topics = ", ".join(each.topic for side in self._readers for each in side if each.role is Role.SOURCE)
+        if self._context.environment.may_warn("partitioners", topics, once=True):
+            _logger.warning(
+                "step '%s' keeps separate results for equal keys in different partitions of topic '%s': %s. "
+                "Give all producers the same partitioner (partitioner=murmur2_random in librdkafka), or "
+                "repartition the topic with key_by.",
+                self._step.name,
+                topics,
+                evidence,
+            )
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
         """Check that the keys from the step's input number `side` belong in this task's partition.
@@ -140,6 +187,7 @@ class Placement:
             stored_keys = self._older_keys(backend, offset)
             backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
             check_equal_keys_have_equal_bytes(self._step, self._context, (key[offset:] for key in backend))
+            warn_of_split_keys(self._step, self._context, (key[offset:] for key in backend))
         if self._is_routed and not self._is_fatal:
             self.check_records(key[offset:] for key in backend)
         return backend

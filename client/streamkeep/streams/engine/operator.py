@@ -6,12 +6,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, unrun_error
+from streamkeep.datatypes.defaults import all_with_defaults
 from streamkeep.producer.arguments import record_size
 from streamkeep.streams.codecs import Codec, skipping_none
 from streamkeep.streams.engine.column_types import with_kept_types, with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Origin, columns_of, map_column
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.key_checks import Placement, check_equal_keys_have_equal_bytes
+from streamkeep.streams.engine.key_checks import (
+    Placement,
+    check_equal_keys_have_equal_bytes,
+    warn_of_split_keys,
+)
 from streamkeep.streams.engine.messages import Partial, Row
 from streamkeep.streams.engine.state.store import Store
 from streamkeep.streams.engine.step import Role, Step
@@ -167,7 +172,11 @@ class Operator:
         `required=False`.
         """
         codec = self.step.inputs[side].key if side else self.step.key
-        keys, errors = map_column(codec.encode, batch.keys)
+        adds_defaults = codec.defaults is not None and codec.defaults.are_written
+        keys, errors = map_column(
+            codec.encode, all_with_defaults(batch.keys) if adds_defaults else batch.keys
+        )
+        warn_of_split_keys(self.step, self.context, keys)
         for index, error in errors.items():
             errors[index] = TypeError(
                 f"the key {batch.keys[index]!r} cannot be written as {codec.name} ({error}); "
@@ -245,6 +254,7 @@ class StatefulOperator(Operator):
         batch, keys = super().encode_keys(batch, side, required=required)
         if self.step.role is not Role.ORDER:
             self.placement.check_records(keys, side)
+        self.placement.sample(keys)
         return batch, keys
 
     def canonical_partials(self, partials: Iterable[Partial]) -> Iterable[Partial]:
@@ -261,12 +271,13 @@ class StatefulOperator(Operator):
         ]
         self.placement.check_records(each[1] for each in normalized)
         check_equal_keys_have_equal_bytes(self.step, self.context, (each[1] for each in normalized))
+        warn_of_split_keys(self.step, self.context, (each[1] for each in normalized))
         return normalized
 
     def fail_partial(self, key: bytes, result: Any, time: int, records: int, error: Exception) -> None:
         """Apply the error policy to several `records` of a key, of which only an aggregate is left."""
         self.fail(Columns([self.step.key.decode(key)], [result], [time]), 0, error)
-        self.context.environment.metrics.failed += records - 1
+        self.context.count_failed(records - 1)
 
     def resume(self) -> None:
         """Rebuild in-memory structures after the store and the event time have been restored."""

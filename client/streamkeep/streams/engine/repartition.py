@@ -10,6 +10,7 @@ from typing import Any
 from streamkeep.streams.codecs import Codec, state_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context, Write
+from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.messages import (
     Message,
     PartialChunk,
@@ -125,8 +126,11 @@ class CombiningSender(Sender):
         if window is None:
             groups = {(0, key): indexes for key, indexes in group_indexes(keys).items()}
         else:
-            groups, late = assign_windows(window, keys, batch.times, self.watermarks(batch))
-            self.context.environment.metrics.late += len(late)
+            groups, late, partly_late = assign_windows(window, keys, batch.times, self.watermarks(batch))
+            if partly_late:
+                report_partly_late(self, window, batch.times[partly_late[0]])
+            if late:
+                report_late(self, window, len(late), batch.times[late[0]])
             dropped.update(late)
         if self._can_delete or self._can_mismatch:
             self._batches.append((batch, keys, dropped))

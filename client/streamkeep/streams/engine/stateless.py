@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
+from streamkeep.datatypes.defaults import all_with_defaults
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
@@ -170,6 +171,8 @@ class Sink(Operator):
         if batch.keys.count(None) < len(batch):
             batch, keys = self.encode_keys(batch, required=False)
             batch = batch.with_keys(keys)
+        if self.step.value.name not in ("str", "bytes"):
+            batch = batch.with_values(all_with_defaults(batch.values))
         encode, has_tombstones = self.step.value.encode, type(None) in set(map(type, batch.values))
         batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
         if self.step.value.name == "json":

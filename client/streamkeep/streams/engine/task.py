@@ -19,8 +19,9 @@ from streamkeep.streams.engine.stateless import MapAsync, MapBatches
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
-from streamkeep.streams.engine.windows.windowing import WindowOperator
+from streamkeep.streams.engine.windows.windowing import FixedWindows, Kept, WindowOperator
 from streamkeep.streams.errors import StateError
+from streamkeep.streams.losses import Loss
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.topic_partition import TopicPartition
 
@@ -53,6 +54,10 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """The time up to which the table rows that a stream-table join has stored may have inexact timestamps."""
     # Older releases stored the watermark as a row's timestamp, and did not write this field. It is also None
     # if the task has no such join.
+    kept: dict[str, Kept] = msgspec.field(default_factory=dict)
+    """Which closed windows can still be corrected, for each step with `allowed_lateness`."""
+    losses: dict[str, Loss] = msgspec.field(default_factory=dict)
+    """The task's recent losses. Only its first input has them."""
 
 
 class StateChange(NamedTuple):
@@ -116,6 +121,7 @@ class Task:
             each.step.topic: each for each in self._stateful if isinstance(each, RetainedWindows)
         }
         self.processes = [each for each in self._stateful if isinstance(each, ProcessOperator)]
+        self._windows = [each for each in self._stateful if isinstance(each, FixedWindows)]
         self._interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
         for step in (each for each in spec.steps if each.operator in (MapAsync, MapBatches)):
             feeding = set(step.upstream(within_task=True))
@@ -213,9 +219,12 @@ class Task:
     def _offsets(self) -> dict[TopicPartition, CommittedOffset]:
         steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.uses_time}
         dated = max((each.watermark_dated for each in self._lookups), default=None)
+        kept = {each.step.name: each.kept() for each in self._windows if each.window.lateness_ms}
         offsets = {}
         for each in self.inputs:
-            progress = OffsetMetadata(steps=steps, watermark_dated=dated)
+            progress = OffsetMetadata(steps=steps, watermark_dated=dated, kept=kept)
+            if each is self.inputs[0]:
+                progress.losses = self.context.losses
             if isinstance(each, Source):
                 progress.time, progress.silent_ms = each.time, each.silent_ms
             offsets[each.topic_partition] = CommittedOffset(
@@ -228,6 +237,9 @@ class Task:
             committed = offsets[each.topic_partition]
             progress = _metadata_of(committed)
             each.fetched = committed.offset
+            self.context.losses |= progress.losses
+            for windows in self._windows:
+                windows.committed = progress.kept.get(windows.step.name, windows.committed)
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
             for operator in self._stateful:

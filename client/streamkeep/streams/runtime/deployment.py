@@ -13,6 +13,7 @@ from streamkeep._topics.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
 from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.key_checks import key_offset
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import StateError, TopologyError
@@ -182,9 +183,9 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     current.keys_as_written = await _choose_key_bytes(
         client, graph, existing, as_written=current.keys_as_written
     )
-    for stored_json in filter(None, (step.value.stored for step in graph.steps)):
-        stored_json.prefers_plain = current.prefers_plain_values
-    client_id, retention = current.fingerprint + ("-to-end" if to_end else ""), RetentionWarnings()
+    keep_formats(graph, current)
+    client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
+    retention = RetentionWarnings()
     chosen, letter_bytes = (
         ChosenTopics(admin, layout, named, retention),
         await _letter_bytes(admin, options, existing),
@@ -197,6 +198,16 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
         await registry.record(current)
     await retention.load(admin, sorted(written))
     return deployment
+
+
+def keep_formats(graph: Graph, recorded: About) -> None:
+    """Make the codecs write keys and stored values as the release did that created the application."""
+    for stored_json in filter(None, (step.value.stored for step in graph.steps)):
+        stored_json.prefers_plain = recorded.prefers_plain_values
+    looked_up = (step.config[2] for step in graph.steps if step.operator is GlobalLookup)
+    for key in (*(step.key for step in graph.steps), *graph.global_topics.values(), *looked_up):
+        if key.defaults is not None:
+            key.defaults.are_written = recorded.whole_keys
 
 
 async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph) -> None:

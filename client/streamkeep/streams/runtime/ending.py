@@ -1,6 +1,7 @@
 """Ends an `App.run(until="end")` that is spread over several processes.
 
-All processes but one leave the group. The remaining process takes over all tasks and closes the open windows.
+All processes but one leave the group. The remaining process takes over all tasks and closes the open windows,
+or with `finish=False` only those whose time has come.
 """
 # Only a process that runs all tasks can know that no record is still in flight between them.
 
@@ -12,12 +13,15 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
+from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.stopping import Stopping
 from streamkeep.streams.runtime.worker import Worker
 from streamkeep.topic_partition import TopicPartition
 
+_QUIET_ROUNDS = 5
+"""More rounds of watermarks than a step needs to accept that an input is idle."""
 _GROUP_POLL_S = 0.2
 _STALL_TIMEOUT_S = 3.0
 """How long a process that has read all its input waits for the group's committed offsets to advance, before
@@ -71,14 +75,35 @@ class Ending:
             on_loop(self._client.clock.sleep, _GROUP_POLL_S)
 
     def _finish(self, worker: Worker) -> bool:
-        if not self._drain(worker):
+        emit = self._emit_all if worker.session.environment.options.finishes else self._emit_due
+        if not (self._drain(worker) and emit(worker)):
             return False
+        on_loop(self._registry.record_finish)
+        return True
+
+    def _emit_all(self, worker: Worker) -> bool:
         for step in self._layout.finishing_order():
             for task in worker.tasks.values():
                 task.finish(step)
             if not self._drain(worker):
                 return False
-        on_loop(self._registry.record_finish)
+        return True
+
+    def _emit_due(self, worker: Worker) -> bool:
+        """Send the sources' times until no step advances any more, as a run that went on would. Otherwise a
+        partition without new records would hold back the results of a short run.
+        """
+        tasks, may_idle = worker.tasks.values(), worker.session.environment.options.idle_after_ms is not None
+        for task in tasks:
+            task.fire_wall_timers()
+        quiet_rounds, before = 0, list[int]()
+        while quiet_rounds < _QUIET_ROUNDS:
+            for source in (each for task in tasks for each in task.sources):
+                source.emit_watermark(Watermark(source.time, idle=may_idle))
+            if not self._drain(worker):
+                return False
+            times = [each.frontier.time for task in tasks for each in task.operators.values()]
+            quiet_rounds, before = quiet_rounds + 1 if times == before else 0, times
         return True
 
     def _drain(self, worker: Worker) -> bool:

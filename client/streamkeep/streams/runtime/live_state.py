@@ -14,7 +14,10 @@ from streamkeep.streams.engine.task import Task
 from streamkeep.streams.errors import NotOwnerError, NotReadyError, TopologyError
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.partitioning import positive_murmur2
 
+_logger = get_logger(__name__)
 T = TypeVar("T")
 
 QUERY_TIMEOUT_S = 30.0
@@ -63,6 +66,7 @@ class LiveState(Queries):
         self._runner: tuple[int, int] | None = None
         """The ids of the process and the thread that are in `App.run`, or None if it is not running."""
         self._ended_runs = 0
+        self._warned: set[str] = set()
         self._failure: BaseException | None = None
 
     @contextmanager
@@ -116,7 +120,20 @@ class LiveState(Queries):
             if answer is None and self._address is not None:
                 self.check_placement(topic)
                 self._check_is_here(topic, self.partition_of(topic, key))
+            elif answer is None and topic not in self._warned:
+                self._warn_if_elsewhere(topic, key)
         return answer
+
+    def _warn_if_elsewhere(self, topic: str, key: bytes) -> None:
+        if self.directory is None or topic in self.global_tables:
+            return
+        if not self._is_here(topic, positive_murmur2(key) % self.directory.topic_partitions[topic]):
+            self._warned.add(topic)
+            _logger.warning(
+                "a query of '%s' found nothing for a key whose task runs in another process. Give each "
+                "process an address and ask the key's owner, or write the table to a topic and read a View.",
+                topic,
+            )
 
     def check_placement(self, topic: str) -> None:
         with self.lock:

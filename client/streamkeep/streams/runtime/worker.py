@@ -157,8 +157,9 @@ class Worker:
         sources = (each for task in self.tasks.values() for each in task.sources)
         drained = [each for each in sources if each.step in self._timed and not (each.queue or each.has_more)]
         if self._ends is not None:  # With until="end", the wall clock never advances event time.
+            may_idle = self._environment.options.finishes or idle_after_ms is not None
             for source in drained:
-                source.emit_watermark(Watermark(source.time, idle=self._has_ended(source)))
+                source.emit_watermark(Watermark(source.time, idle=may_idle and self._has_ended(source)))
         elif drained:
             # Ask the leaders for end offsets, to tell an idle partition from a broken connection.
             # The elapsed time is capped, so that a long pause of this process does not count as idleness.

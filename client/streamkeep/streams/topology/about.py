@@ -62,6 +62,10 @@ class About(Struct):
     added: dict[str, str] = {}
     """The identity of each internal topic that began empty when its step was added or reset, by topic."""
     dead_letters: str | None = None
+    whole_keys: bool = False
+    """Whether keys have the defaults of dataclass fields, which earlier releases could leave out."""
+    corrected: list[str] = []
+    """The steps with `allowed_lateness`. An earlier release would take their closed windows for open ones."""
 
     @property
     def fingerprint(self) -> str:
@@ -72,7 +76,9 @@ class About(Struct):
             topic: {"step": each.step, "traits": each.traits, "copies": each.copies}
             for topic, each in self.internal.items()
         }
-        data = msgspec.json.encode([self.version, self.sources, self.sinks, internal], order="sorted")
+        data = msgspec.json.encode(
+            [self.version, self.sources, self.sinks, internal, *self.corrected], order="sorted"
+        )
         return f"streams-{sha256(data).hexdigest()[:12]}"
 
 
@@ -91,6 +97,8 @@ def about(layout: Layout) -> About:
         as_mermaid(layout.graph, layout.topic_partitions),
         keys_as_written=False,
         prefers_plain_values=False,
+        whole_keys=True,
+        corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
     )
 
 
@@ -140,6 +148,7 @@ def successor(stored: About, current: About) -> About:
         internal=internal,
         keys_as_written=stored.keys_as_written,
         prefers_plain_values=stored.prefers_plain_values,
+        whole_keys=stored.whole_keys,
         added={topic: each for topic, each in stored.added.items() if topic in internal},
     )
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.lateness import report_partly_late
 from streamkeep.streams.engine.reducers import MismatchError
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.engine.state.timers import Timers
@@ -40,7 +41,10 @@ class SessionWindows(WindowOperator):
             closed += self._close(watermark)
             if batch.times[index] + gap_ms + self.window.grace_ms <= watermark:
                 late.append(index)
-            elif (session := self._add(keys[index], batch, index)) and self.window.emits_updates:
+                continue
+            if batch.times[index] + self.window.grace_ms < watermark:
+                report_partly_late(self, self.window, batch.times[index])
+            if (session := self._add(keys[index], batch, index)) and self.window.emits_updates:
                 updates.append((keys[index], *snapshot(session), session[1] - gap_ms))
         self.emit_results(closed, final=True)
         self.emit_results(updates, final=False)

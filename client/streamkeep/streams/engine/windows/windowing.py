@@ -5,12 +5,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, NamedTuple
 
 from streamkeep.streams.aggregates import timed_type
 from streamkeep.streams.codecs import state_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
@@ -22,6 +23,15 @@ from streamkeep.streams.windows import Window, WindowSpec, local_day
 
 Result = tuple[bytes, int, int, Any, int]
 """A window's key, start, end and state, and the timestamp for its result record."""
+
+
+class Kept(NamedTuple):
+    """What a step with `allowed_lateness` commits, so that it never reopens a window whose state is gone."""
+
+    expired: int
+    """The windows that end at or before this time are deleted."""
+    has_state: bool
+    """Whether the store has windows. If it is then found empty, the step was reset."""
 
 
 class WindowOperator(StatefulOperator, ABC):
@@ -63,9 +73,12 @@ class WindowOperator(StatefulOperator, ABC):
         self.emit(Columns(list(map(self.step.key.decode, keys)), values, times))
 
     def emit_late(self, batch: Columns, indexes: Sequence[int]) -> None:
-        self.context.environment.metrics.late += len(indexes)
-        if indexes and self.late is not None:
+        """Pass late records to the program if it reads them, and otherwise report that they are lost."""
+        if indexes and self.late is not None and self.late.outputs:
+            self.context.environment.metrics.late += len(indexes)
             self.late.emit(batch.take(indexes))
+        elif indexes:
+            report_late(self, self.window, len(indexes), batch.times[indexes[0]])
 
     def emit_watermark(self, watermark: Watermark) -> None:
         super().emit_watermark(watermark)
@@ -78,26 +91,43 @@ class FixedWindows(WindowOperator):
     state and the time of the newest record.
 
     A window is written to the state store only if it is still open at a commit. When old data is processed,
-    most windows close sooner and are never written.
+    most windows close sooner and are never written. With `allowed_lateness`, a closed window is kept until it
+    expires, and emits its result again whenever it changes.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, timed_type(step.config.reducer.state_type))
         self._starts: list[int] = []
         """A heap of the starts of open windows."""
+        self._closed: list[int] = []
+        """A heap of the starts of the closed windows that are kept."""
+        self._expired = NO_TIME
+        self.committed: Kept | None = None
         self._stored: dict[int, dict[bytes, None]] = {}
-        """For each open window's start, the keys that have an entry in the store."""
+        """For each window's start, the keys that have an entry in the store."""
         self._changed: dict[int, dict[bytes, tuple[int, Any]]] = {}
 
     def resume(self) -> None:
         for stored in self.store.backend:
             start, key = split_timed_key(stored)
             self._stored.setdefault(start, {})[key] = None
-        self._starts = sorted(self._stored)
+        for start in self._stored:
+            self._schedule(start)
+        self._expired = self.frontier.time - self.window.grace_ms
+        if self.committed is not None and self.committed.has_state == bool(self._stored):
+            self._expired = max(self.committed.expired, self.frontier.time - self.window.accepts_ms)
+
+    def kept(self) -> Kept:
+        return Kept(self._expired, any(self._stored.values()))
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
-        groups, late = assign_windows(self.window, keys, batch.times, self.watermarks(batch))
+        watermarks = self.watermarks(batch)
+        if (floor := self._expired + self.window.accepts_ms) > self.frontier.time:  # The lateness has grown.
+            watermarks = [max(each, floor) for each in watermarks]
+        groups, late, partly_late = assign_windows(self.window, keys, batch.times, watermarks)
+        if partly_late:
+            report_partly_late(self, self.window, batch.times[partly_late[0]])
         add, fail, time_at = self.reducer.add, once_per_record(self.fail, set()), batch.times.__getitem__
         for (start, key), indexes in groups.items():
             newest, state = self._load(start, key)
@@ -107,11 +137,11 @@ class FixedWindows(WindowOperator):
         self.emit_late(batch, late)
 
     def receive_partials(self, partials: Iterable[Partial]) -> None:
-        closed, merge = self.frontier.time - self.window.grace_ms, self.reducer.merge
+        merge = self.reducer.merge
         updated = []
         for start, key, records, time, partial in self.canonical_partials(partials):
-            if self.window.end_of(start) <= closed:
-                self.context.environment.metrics.late += records
+            if self.window.end_of(start) <= self._expired:
+                report_late(self, self.window, records, time)
                 continue
             newest, state = self._load(start, key)
             try:
@@ -122,18 +152,43 @@ class FixedWindows(WindowOperator):
         self._emit_updates(updated)
 
     def on_time(self, time: int) -> None:
+        self._expired = max(self._expired, time - self.window.accepts_ms)
+        self._close(time - self.window.grace_ms, self._expired)
+        while self._closed and self.window.end_of(self._closed[0]) <= self._expired:
+            self._delete(heappop(self._closed))
+
+    def close_future(self) -> None:
+        self._close(END_OF_TIME, END_OF_TIME)
+
+    def _close(self, last_end: int, expired: int) -> None:
+        """Emit the open windows that end by `last_end`, and keep those that end after `expired`."""
         results: list[Result] = []
-        while self._starts and self.window.end_of(self._starts[0]) + self.window.grace_ms <= time:
+        while self._starts and (end := self.window.end_of(self._starts[0])) <= last_end:
             start = heappop(self._starts)
-            end, entries = self.window.end_of(start), self._changed.pop(start, {})
-            for key in self._stored.pop(start):
+            # A kept window counts as changed, so that its closing is committed even if nothing is written.
+            entries = self._changed.setdefault(start, {})
+            for key in self._stored[start]:
                 if key not in entries:
                     entries[key] = self.store.get(timed_key(start, key))
-                self.store.put(timed_key(start, key), None)
+            if end <= expired:
+                self._delete(start)
+            else:
+                heappush(self._closed, start)
             results += [
                 (key, start, end, state, end - 1) for key, (_, state) in entries.items() if state is not None
             ]
         self.emit_results(results, final=True)
+
+    def _delete(self, start: int) -> None:
+        self._changed.pop(start, None)
+        for key in self._stored.pop(start):
+            self.store.put(timed_key(start, key), None)
+
+    def _is_closed(self, start: int) -> bool:
+        return self.window.end_of(start) + self.window.grace_ms <= self.frontier.time
+
+    def _schedule(self, start: int) -> None:
+        heappush(self._closed if self._is_closed(start) else self._starts, start)
 
     def flush(self) -> None:
         for start, entries in self._changed.items():
@@ -158,7 +213,7 @@ class FixedWindows(WindowOperator):
             entries = self._changed[start] = {}
             if start not in self._stored:
                 self._stored[start] = {}
-                heappush(self._starts, start)
+                self._schedule(start)
         if key in entries:
             return entries[key]
         return self.store.get(timed_key(start, key)) if key in self._stored[start] else (0, None)
@@ -172,29 +227,41 @@ class FixedWindows(WindowOperator):
                 if state is not None
             ]
             self.emit_results(results, final=False)
+        elif self._closed:
+            ends = (
+                (start, key, self.window.end_of(start)) for start, key in windows if self._is_closed(start)
+            )
+            corrections = [
+                (key, start, end, state, end - 1)
+                for start, key, end in ends
+                if (state := self._changed[start][key][1]) is not None
+            ]
+            self.emit_results(corrections, final=True)
 
 
 def assign_windows(
     window: WindowSpec, keys: Sequence[bytes], times: Sequence[int], watermarks: Sequence[int]
-) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
-    """Assign records to windows. Return their indexes grouped by window start and key, and the indexes of the
-    late records, whose windows have all closed."""
-    size, every = window.size_ms, window.every_ms
+) -> tuple[dict[tuple[int, bytes], list[int]], list[int], list[int]]:
+    """Assign records to windows. Return their indexes grouped by window start and key, the indexes of the
+    late records, which no window accepts any more, and of those that only some of their windows accept."""
+    size, every, accepts = window.size_ms, window.every_ms, window.accepts_ms
     if size == every and watermarks is times:
-        return group_indexes(zip([time - time % size for time in times], keys, strict=True)), []
+        return group_indexes(zip([time - time % size for time in times], keys, strict=True)), [], []
     groups: dict[tuple[int, bytes], list[int]] = {}
-    late = []
+    late, partly_late = [], []
     for index, (key, time, watermark) in enumerate(zip(keys, times, watermarks, strict=True)):
         if window.zone:
             start, end = local_day(window.zone, time)
-            starts: Sequence[int] = [start] if end + window.grace_ms > watermark else []
+            starts: Sequence[int] = [start] if end + accepts > watermark else []
         else:
-            starts = range(time - time % every, max(time, watermark - window.grace_ms) - size, -every)
+            starts = range(time - time % every, max(time, watermark - accepts) - size, -every)
         if not starts:
             late.append(index)
+        elif time < watermark and every and starts[-1] - every + size > time:
+            partly_late.append(index)
         for start in starts:
             groups.setdefault((start, key), []).append(index)
-    return groups, late
+    return groups, late, partly_late
 
 
 def once_per_record(fail: Fail, reported: set[int]) -> Fail:
