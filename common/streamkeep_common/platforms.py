@@ -149,6 +149,15 @@ def open_file_limit() -> int:
     return limit
 
 
+def lacks_descriptors() -> bool:
+    """Return whether this process can open no further file or connection."""
+    try:
+        os.close(os.open(os.devnull, os.O_RDONLY))
+    except OSError as error:
+        return error.errno in (errno.EMFILE, errno.ENFILE)
+    return False
+
+
 def raise_open_file_limit() -> None:
     """Raise the soft limit on open files as far as the system allows."""
     if sys.platform != "win32":

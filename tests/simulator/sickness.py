@@ -17,6 +17,8 @@ from tests.simulator.whole_cluster import SimHost
 
 PROMISED_S = 10.0
 """Service resumes this soon after any of these faults begins."""
+LOSS_VERDICT_S = 60.0
+"""Except for packet loss. Service is slow under it, and its evidence comes by chance, within this time."""
 
 
 class Illness:

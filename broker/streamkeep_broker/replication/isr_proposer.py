@@ -154,6 +154,7 @@ class IsrProposer:
         self._loop.succeeded()
         for proposal, outcome in zip(proposals, outcomes, strict=True):
             self._settle(proposal, outcome)
+        _log_rejections(proposals, outcomes)
 
     def _take(self) -> list[Proposal]:
         taken: list[Proposal] = []
@@ -206,10 +207,18 @@ class IsrProposer:
             return
         partition = proposal.partition
         self._on_failed(1)
-        _logger.info(
-            "the coordinator rejected the ISR change for %s: %s", partition.name, from_proto(outcome.error)
-        )
         if proposal.is_current:
             self._refused_at[partition] = partition.partition_epoch
             self._due.pop(partition, None)
             proposal.leadership.isr_refused()
+
+
+def _log_rejections(proposals: Sequence[Proposal], outcomes: Sequence[AlteredPartition]) -> None:
+    """Log one line for a call, because one stopping broker causes a rejection in each partition."""
+    if rejected := [at for at, each in enumerate(outcomes) if each.error.code != errors_pb2.NONE]:
+        _logger.info(
+            "the coordinator rejected the ISR change for %s%s: %s",
+            proposals[rejected[0]].partition.name,
+            f" and {len(rejected) - 1} more" if len(rejected) > 1 else "",
+            from_proto(outcomes[rejected[0]].error),
+        )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 from streamkeep_broker.replication.partition import Partition
@@ -37,6 +38,9 @@ CHECK_INTERVAL_S = 0.2
 
 STAND_IN_S = 8.0
 """The least time that a stopping broker gives one that is set aside to rejoin the ISRs that will need it."""
+
+ANNOUNCE_S = 2.0
+"""How long a stopping broker waits for its metadata to say that those that are set aside stand in for it."""
 
 _logger = logging.getLogger(__name__)
 
@@ -105,6 +109,7 @@ class Leaving:
         session, which fences the broker immediately.
         """
         self.has_begun = True
+        await self._ask_for_stand_ins()
         await self._let_others_catch_up()
         extra_s = len(self._partitions) * PER_PARTITION_S if self._coordinator.is_open else 0
         try:
@@ -116,12 +121,28 @@ class Leaving:
         except TimeoutError:
             _logger.info("stopping before leadership of %d partitions was transferred", self.leaders_to_move)
 
+    async def _ask_for_stand_ins(self) -> None:
+        """Wait until the marks of the brokers that are set aside name this one.
+
+        Older metadata may lack a stand-in that has just started, or show it in an ISR that it has just left.
+        """
+        if not any(each.set_aside for each in self._image().brokers.values()):
+            return
+        self.extra_wait_s = ANNOUNCE_S + max(0.0, STAND_IN_S - self._catch_up_s)
+        self._coordinator.report()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ANNOUNCE_S):
+                while not self._is_announced() and self._coordinator.is_open:
+                    await self._image_moves.wait(CHECK_INTERVAL_S)
+
+    def _is_announced(self) -> bool:
+        marks = (each.set_aside for key, each in self._image().brokers.items() if key != self._broker_id)
+        return all(each is None or self._broker_id in each.stands_in_for for each in marks)
+
     async def _let_others_catch_up(self) -> None:
-        if self._awaits_stand_in():
-            self.extra_wait_s = max(0.0, STAND_IN_S - self._catch_up_s)
-            self._coordinator.report()
+        wait_s = max(self._catch_up_s, STAND_IN_S) if self._awaits_stand_in() else self._catch_up_s
         try:
-            async with asyncio.timeout(self._catch_up_s + self.extra_wait_s):
+            async with asyncio.timeout(wait_s):
                 while self.needed_in_sync and self._coordinator.is_open:
                     await self._image_moves.wait(CHECK_INTERVAL_S)
         except TimeoutError:

@@ -20,11 +20,16 @@ IDLE_S = 600.0
 class Echoes:
     """Serves probe streams, and tracks the lag of the event loop, which excuses late answers.
 
-    `is_in_doubt` tells whether this server is a broker without a working session.
+    `is_in_doubt` tells whether this server is a broker without a working session, and `cannot_connect`
+    whether it is one that fails to open new connections.
     """
 
-    def __init__(self, is_in_doubt: Callable[[], bool] = lambda: False) -> None:
-        self._is_in_doubt = is_in_doubt
+    def __init__(
+        self,
+        is_in_doubt: Callable[[], bool] = lambda: False,
+        cannot_connect: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._is_in_doubt, self._cannot_connect = is_in_doubt, cannot_connect
         self._lags_s: deque[float] = deque(maxlen=LAG_SAMPLES)
         self._due_at = math.inf
         self._streams: dict[asyncio.Timeout, None] = {}
@@ -62,7 +67,13 @@ class Echoes:
 
     def _answer(self, probe: Echo, route: Route.ValueType) -> Echo:
         lag_ms = as_uint32(1e3 * self.lag_s)
-        return Echo(padding=probe.padding, route=route, lag_ms=lag_ms, in_doubt=self._is_in_doubt())
+        return Echo(
+            padding=probe.padding,
+            route=route,
+            lag_ms=lag_ms,
+            in_doubt=self._is_in_doubt(),
+            cannot_connect=self._cannot_connect(),
+        )
 
 
 def as_uint32(value: float) -> int:

@@ -11,7 +11,15 @@ from typing import NamedTuple
 
 from streamkeep_common.image.set_aside import FORGIVING
 from streamkeep_proto.v1.metadata_pb2 import SetAside
-from streamkeep_proto.v1.vitals_pb2 import CALL_ROUTE, RECORD_ROUTE, DiskVitals, LinkVitals, Route, Vitals
+from streamkeep_proto.v1.vitals_pb2 import (
+    CALL_ROUTE,
+    LINK_UNRESOLVED,
+    RECORD_ROUTE,
+    DiskVitals,
+    LinkVitals,
+    Route,
+    Vitals,
+)
 
 COORDINATOR = 0
 """The target of the links that lead to the active coordinator."""
@@ -24,6 +32,9 @@ FALLBACK_S = 2.5
 """The time that a record port gets in addition while gRPC works, to find it closed and fall back to gRPC."""
 NEW_LINK_S = 5.0
 """The time that the first probe of a broker gets in addition."""
+CONNECTING_S, URGENT_CONNECTING_S = 5.0, 1.5
+"""The time that a new connection gets in addition while the old one works, in which the other brokers find
+out whether they can connect. It is the shorter one if traffic is failing."""
 
 SLOW_FLUSH_US = 200_000
 SLOW_FACTOR = 10
@@ -66,8 +77,8 @@ class Findings(NamedTuple):
 
     unheard: list[int]
     """The brokers whose reports are too old to vouch for anything."""
-    doubtful: list[Link]
-    """The links that are late, or have been lately."""
+    doubtful: dict[Link, LinkVitals]
+    """The links that are late, or have been lately, with the latest report of that."""
     broken: list[Link]
     """Those of them that have been late for too long, and still are."""
     slow: dict[int, DiskVitals]
@@ -88,7 +99,7 @@ class Evidence:
         self._timeout_s = max(timeout_s, LEAST_TIMEOUT_S)
         self._late_s: dict[frozenset[int], float] = {}
         """The score of each pair of servers. Their links share it, because loss hits them in turn."""
-        self._lately: list[Link] = []
+        self._lately: dict[Link, LinkVitals] = {}
         self._slow_s: dict[int, float] = {}
         self._degraded_s: dict[int, float] = {}
         self._now = 0.0
@@ -113,29 +124,36 @@ class Evidence:
 
     def _weigh_links(
         self, patients: Patients, lags_s: Mapping[int, float], elapsed_s: float
-    ) -> tuple[list[Link], list[Link]]:
+    ) -> tuple[dict[Link, LinkVitals], list[Link]]:
         """Return the doubtful links and the broken ones. `lags_s` has the servers that are heard."""
         grace_s, limit_s = self._timeout_s / 3, self._timeout_s * 2 / 3
         waiting = {link: each for link, each in _links(patients) if each.waiting_ms / 1000 >= grace_s}
-        late = [
-            link
+        late = {
+            link: each
             for link, each in waiting.items()
             if link.source in lags_s
             and link.target in lags_s
             and each.waiting_ms / 1000
             >= grace_s + lags_s[link.source] + lags_s[link.target] + _extra_s(link, waiting)
-        ]
-        recalled = {link: each.was_late_ms / 1000 for link, each in _links(patients) if each.was_late_ms}
-        for link, late_s in recalled.items():  # the rest must be observed
-            self._late_s[link.pair] = max(self._late_s.get(link.pair, 0.0), min(late_s, limit_s / 2))
+        }
+        recalled = {link: each for link, each in _links(patients) if each.was_late_ms}
+        for link, each in recalled.items():
+            late_s = min(each.was_late_ms / 1000, limit_s / 2)  # the rest must be observed
+            self._late_s[link.pair] = max(self._late_s.get(link.pair, 0.0), late_s)
         scores = {pair: late_s - FORGIVING * elapsed_s for pair, late_s in self._late_s.items()}
         scores |= {link.pair: min(self._late_s.get(link.pair, 0.0) + elapsed_s, limit_s) for link in late}
         self._late_s = {pair: late_s for pair, late_s in scores.items() if late_s > 0}
-        self._lately = [
-            link for link in dict.fromkeys([*self._lately, *recalled, *late]) if link.pair in self._late_s
-        ]
-        doubtful = [link for link in dict.fromkeys([*waiting, *self._lately]) if _joins(patients, link)]
-        return doubtful, [link for link in late if scores[link.pair] >= limit_s]
+        lately = self._lately | recalled | late
+        self._lately = {link: each for link, each in lately.items() if link.pair in self._late_s}
+        doubtful = {link: each for link, each in (self._lately | waiting).items() if _joins(patients, link)}
+        broken = [link for link, each in late.items() if scores[link.pair] >= limit_s and _may_break(each)]
+        assert all(each in doubtful for each in broken), "a broken link joins two servers, and is in doubt"
+        return doubtful, broken
+
+
+def _may_break(report: LinkVitals) -> bool:
+    """Return whether the failure is more than that of a lookup that only the probe needs."""
+    return report.failure != LINK_UNRESOLVED or report.blocks_traffic
 
 
 def _links(patients: Patients) -> Iterator[tuple[Link, LinkVitals]]:
@@ -146,7 +164,11 @@ def _links(patients: Patients) -> Iterator[tuple[Link, LinkVitals]]:
 
 def _extra_s(link: Link, waiting: Mapping[Link, LinkVitals]) -> float:
     may_fall_back = link.route == RECORD_ROUTE and link._replace(route=CALL_ROUTE) not in waiting
-    return NEW_LINK_S * waiting[link].is_new + FALLBACK_S * may_fall_back
+    report = waiting[link]
+    connecting_s = URGENT_CONNECTING_S if report.blocks_traffic else CONNECTING_S
+    return (
+        NEW_LINK_S * report.is_new + FALLBACK_S * may_fall_back + connecting_s * report.old_connection_works
+    )
 
 
 def _joins(patients: Patients, link: Link) -> bool:

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from streamkeep_coordinator.triage.evidence import COORDINATOR, Evidence, Findings, Link, Machine, Patients
 from streamkeep_coordinator.triage.wording import describe_disk, describe_links, doubts
 from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK, SetAside
-from streamkeep_proto.v1.vitals_pb2 import Doubt
+from streamkeep_proto.v1.vitals_pb2 import LINK_FAILURE_UNSPECIFIED, LINK_SILENT, Doubt, LinkVitals
 
 HOLD_S, MAX_HOLD_S = 30.0, 960.0
 """How long a machine must be well before it returns. This doubles with each relapse."""
@@ -32,7 +32,19 @@ class Verdicts(NamedTuple):
     """The new mark of each broker whose standing changes, or None if it returns. Those come first."""
     doubts: list[Doubt]
     suspects_coordinator: bool = False
-    """Whether the links of half of the machines to this coordinator are in doubt, so it should resign."""
+    """Whether half of the machines find this coordinator silent on all connections, so it should resign."""
+
+
+class _Suspicion(NamedTuple):
+    """A sort key for the machines at the ends of doubtful links. The greatest is the likeliest culprit."""
+
+    is_only_explanation: bool
+    """Some trouble involves no other machine: with its heartbeats, its metadata, or between its shards."""
+    doubtful_links: int
+    is_aside: bool
+    has_degraded_disk: bool
+    fewest_leaders: int
+    highest_id: tuple[int, str]
 
 
 class Triage:
@@ -48,18 +60,22 @@ class Triage:
         """Return the verdicts. Call this a few times a second. `own_lag_s` is this coordinator's lag."""
         found = self._evidence.weigh(patients, now, own_lag_s=own_lag_s)
         machines = {each.machine for each in patients.values()}
-        cut_off = {patients[each.source].machine for each in found.doubtful if each.target == COORDINATOR}
-        if is_own_fault := len(cut_off) > 1 and not is_minority(cut_off, machines):
-            found = found._replace(doubtful=[each for each in found.doubtful if each.target != COORDINATOR])
+        unexplained = doubts(patients, found)
+        silent = [link for link, each in found.doubtful.items() if _is_silent(each)]
+        should_resign = bool(found.broken) and _implicate_coordinator(patients, silent, machines)
+        if _implicate_coordinator(patients, found.doubtful, machines):
+            others = {link: each for link, each in found.doubtful.items() if link.target != COORDINATOR}
+            found = found._replace(doubtful=others)
         suspects = _suspects(patients, found)
         is_clear = is_minority(suspects, machines)
         accused = _accuse(patients, found, suspects, machines) if is_clear else {}
+        assert not accused or is_minority(accused, machines), "only a minority is accused"
         unwell = {patients[each].machine for each in found.ailing}.union(
             suspects, *(() if is_clear else (_ends(patients, link) for link in found.doubtful))
         )
         self._well_since = {each: self._well_since.get(each, now) for each in machines - unwell}
         changes = self._changes(patients, accused, machines, now)
-        return Verdicts(changes, doubts(patients, found), is_own_fault and bool(found.broken))
+        return Verdicts(changes, unexplained, should_resign)
 
     def _changes(
         self, patients: Patients, accused: dict[Machine, SetAside], machines: set[Machine], now: float
@@ -68,10 +84,14 @@ class Triage:
         back = {
             machine
             for machine, mark in aside.items()
-            if now - self._well_since.get(machine, math.inf) >= mark.hold_ms / 1000
+            if machine not in accused and now - self._well_since.get(machine, math.inf) >= mark.hold_ms / 1000
         }
         if accused and not is_minority((aside.keys() - back) | accused.keys(), machines):
             back = aside.keys() - accused.keys()  # make room for the better explanation
+        assert back.isdisjoint(accused), "a machine does not return while it is accused"
+        assert not accused or is_minority((aside.keys() - back) | accused.keys(), machines), (
+            "a verdict leaves most machines in service"
+        )
         for machine in back:
             self._returned[machine] = now, aside[machine].hold_ms / 1000
         for machine, mark in accused.items():
@@ -94,6 +114,17 @@ class Triage:
 def is_minority(some: Collection[Machine], machines: Collection[Machine]) -> bool:
     """Return whether these are fewer than half of the machines."""
     return 2 * len(some) < len(machines)
+
+
+def _is_silent(report: LinkVitals) -> bool:
+    """Return whether more fails than connecting. If not, sessions that were ended could not be reopened."""
+    return report.failure in (LINK_SILENT, LINK_FAILURE_UNSPECIFIED) and not report.old_connection_works
+
+
+def _implicate_coordinator(patients: Patients, links: Iterable[Link], machines: Collection[Machine]) -> bool:
+    """Return whether these links lead to the coordinator from several machines, and from at least half."""
+    sources = {patients[each.source].machine for each in links if each.target == COORDINATOR}
+    return len(sources) > 1 and not is_minority(sources, machines)
 
 
 def _is_news(verdict: SetAside, mark: SetAside | None) -> bool:
@@ -119,18 +150,18 @@ def _suspects(patients: Patients, found: Findings) -> list[Machine]:
     suspects: list[Machine] = []
     while doubted and is_minority(suspects, leaders):
         degrees = Counter(machine for ends in doubted for machine in ends)
-        guilt = {
-            each: (
-                frozenset([each]) in doubted,
-                degree,
-                each in aside,
-                each in slow,
-                -leaders[each],
-                each[::-1],
+        suspicions = {
+            each: _Suspicion(
+                is_only_explanation=frozenset([each]) in doubted,
+                doubtful_links=degree,
+                is_aside=each in aside,
+                has_degraded_disk=each in slow,
+                fewest_leaders=-leaders[each],
+                highest_id=each[::-1],
             )
             for each, degree in degrees.items()
         }
-        suspects.append(max(guilt, key=guilt.__getitem__))
+        suspects.append(max(suspicions, key=suspicions.__getitem__))
         doubted = {ends for ends in doubted if suspects[-1] not in ends}
     return suspects
 
@@ -147,7 +178,7 @@ def _accuse(
             if machine in (ends := _ends(patients, link)) and ends.isdisjoint(suspects[:at])
         ]
         if not set(own).isdisjoint(found.broken):
-            accused[machine] = SetAside(cause=BROKEN_LINK, reason=describe_links(own))
+            accused[machine] = SetAside(cause=BROKEN_LINK, reason=describe_links(own, found))
     for broker_id, disk in found.degraded.items():
         machine = patients[broker_id].machine
         if is_minority({*suspects, *accused, machine}, machines):

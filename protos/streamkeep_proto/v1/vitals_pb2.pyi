@@ -50,6 +50,38 @@ METADATA_ROUTE: Route.ValueType  # 3
 """The active coordinator's port, which carries the metadata."""
 Global___Route: _TypeAlias = Route  # noqa: Y015
 
+class _LinkFailure:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _LinkFailureEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LinkFailure.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    LINK_FAILURE_UNSPECIFIED: _LinkFailure.ValueType  # 0
+    """The broker is too old to tell."""
+    LINK_SILENT: _LinkFailure.ValueType  # 1
+    """Nothing comes back in time."""
+    LINK_REFUSED: _LinkFailure.ValueType  # 2
+    """The connection or the call is refused."""
+    LINK_UNRESOLVED: _LinkFailure.ValueType  # 3
+    """The server's name does not resolve, and no earlier address is usable."""
+    LINK_UNTRUSTED: _LinkFailure.ValueType  # 4
+    """One end rejects the other's certificate."""
+
+class LinkFailure(_LinkFailure, metaclass=_LinkFailureEnumTypeWrapper):
+    """Why a probe gets no answer."""
+
+LINK_FAILURE_UNSPECIFIED: LinkFailure.ValueType  # 0
+"""The broker is too old to tell."""
+LINK_SILENT: LinkFailure.ValueType  # 1
+"""Nothing comes back in time."""
+LINK_REFUSED: LinkFailure.ValueType  # 2
+"""The connection or the call is refused."""
+LINK_UNRESOLVED: LinkFailure.ValueType  # 3
+"""The server's name does not resolve, and no earlier address is usable."""
+LINK_UNTRUSTED: LinkFailure.ValueType  # 4
+"""One end rejects the other's certificate."""
+Global___LinkFailure: _TypeAlias = LinkFailure  # noqa: Y015
+
 class _DoubtKind:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -66,6 +98,10 @@ class _DoubtKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DoubtKind.V
     """Replication avoids a broker's record port. That costs only CPU time."""
     ABSENT_BROKER: _DoubtKind.ValueType  # 4
     """A broker that has replicas has been fenced for some time. The text says whether they are rebuilt elsewhere."""
+    UNRESOLVED_NAMES: _DoubtKind.ValueType  # 5
+    """Brokers cannot look up the names of running servers."""
+    NO_DESCRIPTORS: _DoubtKind.ValueType  # 6
+    """A broker is out of file descriptors."""
 
 class DoubtKind(_DoubtKind, metaclass=_DoubtKindEnumTypeWrapper):
     """The kinds of Doubt."""
@@ -80,6 +116,10 @@ CLOSED_RECORD_PORT: DoubtKind.ValueType  # 3
 """Replication avoids a broker's record port. That costs only CPU time."""
 ABSENT_BROKER: DoubtKind.ValueType  # 4
 """A broker that has replicas has been fenced for some time. The text says whether they are rebuilt elsewhere."""
+UNRESOLVED_NAMES: DoubtKind.ValueType  # 5
+"""Brokers cannot look up the names of running servers."""
+NO_DESCRIPTORS: DoubtKind.ValueType  # 6
+"""A broker is out of file descriptors."""
 Global___DoubtKind: _TypeAlias = DoubtKind  # noqa: Y015
 
 @_typing.final
@@ -92,6 +132,7 @@ class Echo(_message.Message):
     ROUTE_FIELD_NUMBER: _builtins.int
     LAG_MS_FIELD_NUMBER: _builtins.int
     IN_DOUBT_FIELD_NUMBER: _builtins.int
+    CANNOT_CONNECT_FIELD_NUMBER: _builtins.int
     padding: _builtins.bytes
     """Makes the message larger than any packet. The answer repeats it."""
     route: Global___Route.ValueType
@@ -100,6 +141,8 @@ class Echo(_message.Message):
     """In an answer: the server's Vitals.lag_ms."""
     in_doubt: _builtins.bool
     """In an answer: the broker has no working session with the active coordinator."""
+    cannot_connect: _builtins.bool
+    """In an answer: the broker cannot replace a connection that works. The others then try to replace theirs."""
     def __init__(
         self,
         *,
@@ -107,10 +150,11 @@ class Echo(_message.Message):
         route: Global___Route.ValueType = ...,
         lag_ms: _builtins.int = ...,
         in_doubt: _builtins.bool = ...,
+        cannot_connect: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["in_doubt", b"in_doubt", "lag_ms", b"lag_ms", "padding", b"padding", "route", b"route"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cannot_connect", b"cannot_connect", "in_doubt", b"in_doubt", "lag_ms", b"lag_ms", "padding", b"padding", "route", b"route"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -125,8 +169,14 @@ class Vitals(_message.Message):
     LINKS_FIELD_NUMBER: _builtins.int
     LAG_MS_FIELD_NUMBER: _builtins.int
     DISKS_FIELD_NUMBER: _builtins.int
+    UNRESOLVED_NAME_FIELD_NUMBER: _builtins.int
+    LACKS_DESCRIPTORS_FIELD_NUMBER: _builtins.int
     lag_ms: _builtins.int
     """By how much the last 20 timers of the broker's event loop were late, in total. They are 100 ms apart."""
+    unresolved_name: _builtins.str
+    """One of the running servers' host names that the broker cannot look up; empty if there is none."""
+    lacks_descriptors: _builtins.bool
+    """The broker has lately been out of file descriptors."""
     @_builtins.property
     def links(self) -> _containers.RepeatedCompositeFieldContainer[Global___LinkVitals]:
         """The links that are or were late, or avoid a record port, longest wait first; at most 64."""
@@ -141,10 +191,12 @@ class Vitals(_message.Message):
         links: _abc.Iterable[Global___LinkVitals] | None = ...,
         lag_ms: _builtins.int = ...,
         disks: _abc.Iterable[Global___DiskVitals] | None = ...,
+        unresolved_name: _builtins.str = ...,
+        lacks_descriptors: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "lag_ms", b"lag_ms", "links", b"links"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "lacks_descriptors", b"lacks_descriptors", "lag_ms", b"lag_ms", "links", b"links", "unresolved_name", b"unresolved_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -162,6 +214,9 @@ class LinkVitals(_message.Message):
     IS_NEW_FIELD_NUMBER: _builtins.int
     RECORD_PORT_CLOSED_FIELD_NUMBER: _builtins.int
     WAS_LATE_MS_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
+    OLD_CONNECTION_WORKS_FIELD_NUMBER: _builtins.int
+    BLOCKS_TRAFFIC_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker that is probed; 0 = the active coordinator."""
     route: Global___Route.ValueType
@@ -174,6 +229,12 @@ class LinkVitals(_message.Message):
     """The latest answer came through gRPC, because the record port accepts no connection."""
     was_late_ms: _builtins.int
     """By how much the answers that came were late, less a fifth of the time since. This outlasts a change of coordinator."""
+    failure: Global___LinkFailure.ValueType
+    """Why the answer is awaited."""
+    old_connection_works: _builtins.bool
+    """The answer is awaited only on a new connection. The one that it should replace still works."""
+    blocks_traffic: _builtins.bool
+    """Replication or a call to that broker has failed too, since a new connection last answered."""
     def __init__(
         self,
         *,
@@ -183,10 +244,13 @@ class LinkVitals(_message.Message):
         is_new: _builtins.bool = ...,
         record_port_closed: _builtins.bool = ...,
         was_late_ms: _builtins.int = ...,
+        failure: Global___LinkFailure.ValueType = ...,
+        old_connection_works: _builtins.bool = ...,
+        blocks_traffic: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "is_new", b"is_new", "record_port_closed", b"record_port_closed", "route", b"route", "waiting_ms", b"waiting_ms", "was_late_ms", b"was_late_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks_traffic", b"blocks_traffic", "broker_id", b"broker_id", "failure", b"failure", "is_new", b"is_new", "old_connection_works", b"old_connection_works", "record_port_closed", b"record_port_closed", "route", b"route", "waiting_ms", b"waiting_ms", "was_late_ms", b"was_late_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -45,6 +45,8 @@ class Fabric:
         self.byte_listeners: dict[str, SimByteListener] = {}
         self.has_record_ports = False
         """Whether record streams have connections of their own, which fall back to the others' port."""
+        self.connect_errors: dict[tuple[str, str], str] = {}
+        """By client and server: the error with which new connections fail. Open ones are unaffected."""
         self._filters: list[Filter] = []
         self._loop = loop
         self._rng = rng
@@ -102,6 +104,7 @@ class Fabric:
         """End all cuts, and remove all filters."""
         self._cuts.clear()
         self._filters.clear()
+        self.connect_errors.clear()
         self.note("heal", "")
         self._resume_all()
 

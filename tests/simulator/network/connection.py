@@ -184,6 +184,10 @@ class Connection:
         if listener is None or (self._server is not None and listener.process is not self._server):
             self._to_client.send("refused", lambda: self._fail_client(f"{self._address}: Connection refused"))
             return
+        error = self._fabric.connect_errors.get((self.client_host, self.server_host))
+        if error and self._server is None:
+            self._to_client.send("refused", lambda: self._fail_client(error))
+            return
         self._server = listener.process
         self._server_ends[server_end] = None
         listener.accept(path, server_end)

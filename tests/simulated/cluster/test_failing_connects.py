@@ -1,0 +1,111 @@
+"""Connections that work are not given up because new ones fail, and a verdict says why those do."""
+
+import asyncio
+from itertools import permutations
+
+import pytest
+
+from streamctl.cluster import Cluster
+from streamctl.reports.health import check_health
+from streamctl.reports.problems import faults
+from streamkeep_broker.vitals import probe, vital_signs
+from streamkeep_common.seams.failures import NO_LOOKUP
+from streamkeep_common.seams.names import NO_NAMES
+from tests.simulator.network.filters import RECORDS, Filter
+from tests.simulator.seed_run import until
+from tests.simulator.sickness import PROMISED_S
+from tests.simulator.ward import run_ward
+
+ERRORS = {
+    "name does not resolve": NO_LOOKUP,
+    "certificate": "the certificate has expired",
+    "refused": "Connection refused",
+    "silent": None,
+}
+RENEW_PROBES = 12
+
+
+@pytest.fixture(autouse=True)
+def _renew_sooner(monkeypatch):
+    monkeypatch.setattr(probe, "RENEW_PROBES", RENEW_PROBES)
+
+
+def fail_connects(ward, cause, to=""):
+    """From all servers to those whose names contain `to`."""
+    names = [each.name for each in (*ward.coordinators.values(), *ward.brokers.values())]
+    for pair in (each for each in permutations(names, 2) if to in each[1]):
+        if ERRORS[cause]:
+            ward.fabric.connect_errors[pair] = ERRORS[cause]
+        else:
+            ward.fabric.add_filter(Filter(*pair, opened_after=ward.now()))
+
+
+@pytest.mark.parametrize("cause", ERRORS)
+def test_nothing_changes_while_no_server_can_connect_even_if_one_notices_first(cause):
+    async def story(ward):
+        await ward.use("writes")
+        await asyncio.sleep(RENEW_PROBES - 4)
+        for other in ("broker-1", "broker-2"):  # so that these are renewed long after the third pair
+            ward.fabric.break_connections("broker-3", other)
+        await asyncio.sleep(1.5)
+        began, term = ward.now(), (await ward.admin.describe_quorum()).term
+        fail_connects(ward, cause)
+        await asyncio.sleep(RENEW_PROBES + PROMISED_S)
+        assert all(each.waiting_ms > 9_000 for each in ward.broker(3).vitals.links())
+        ward.fabric.heal()
+        await asyncio.sleep(7)
+        assert not ward.verdicts and not ward.pauses(began)
+        assert (await ward.admin.describe_quorum()).term == term and not await ward.admin.list_doubts()
+
+    run_ward(story)
+
+
+def test_kafkas_clients_stay_without_coordinators_while_no_server_can_connect():
+    async def story(ward):
+        await ward.use("kafka")
+        began = ward.now()
+        fail_connects(ward, "name does not resolve")
+        ward.coordinators[1].machine.process.pause()
+        await asyncio.sleep(RENEW_PROBES + 6)
+        assert not ward.pauses(began)
+
+    run_ward(story, coordinators=1)
+
+
+@pytest.mark.parametrize("cause", ERRORS)
+def test_a_verdict_names_its_cause_and_a_name_alone_gives_none(cause):
+    async def story(ward):
+        await ward.use("writes")
+        fail_connects(ward, cause, to="broker-1")
+        await asyncio.sleep(RENEW_PROBES + PROMISED_S)
+        if ERRORS[cause] == NO_LOOKUP:
+            assert not ward.verdicts
+            ward.fabric.break_connections("broker-1", "broker-2", port=RECORDS)
+            await until(lambda: ward.aside, PROMISED_S, "the failure of replication gives a verdict")
+        assert list(ward.aside) == [1] and cause in ward.aside[1].reason
+
+    run_ward(story, coordinators=1)
+
+
+@pytest.mark.parametrize(
+    ("fault", "text"),
+    [
+        (
+            (NO_NAMES, "unresolved", lambda _: ["broker-2"]),
+            "names do not resolve for 3 brokers, such as broker-2",
+        ),
+        ((vital_signs, "lacks_descriptors", lambda: True), "broker 2 is out of file descriptors"),
+    ],
+)
+def test_health_has_a_notice_for_as_long_as_the_fault_lasts(fault, text, monkeypatch):
+    async def story(ward):
+        operator = Cluster(ward.admin._client, ward.admin, warn=pytest.fail)
+        monkeypatch.setattr(*fault)
+        await asyncio.sleep(2)
+        found = await check_health(operator)
+        assert any(text in each.problem for each in found) and not faults(found)
+        monkeypatch.undo()
+        await asyncio.sleep(vital_signs.SHORTAGE_S + 2)
+        assert not await check_health(operator)
+
+    run_ward(story, coordinators=1)
