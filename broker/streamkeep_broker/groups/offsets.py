@@ -37,6 +37,7 @@ from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
+from streamkeep_common.settings.topic import retained_for
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
@@ -213,10 +214,10 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     An offset can expire only if no member reads its topic. Its retention period starts at its commit or when
     the group became empty, whichever is later. Offsets of deleted topics expire immediately. The group itself
     expires once it has been empty for the retention period and has no offsets left. Work queues and
-    share groups never expire.
+    share groups never expire, nor do offsets in a topic whose `retain_for` names the group.
     """
     since_ms = group.record.empty_since_ms
-    read = set(read_topics(group, topics))
+    read = {*read_topics(group, topics), *_retaining_topics(group, topics.image)}
     expired = [
         partition
         for partition, offset in group.offsets.items()
@@ -232,6 +233,12 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))
     return changes
+
+
+def _retaining_topics(group: Group, image: ClusterImage) -> Iterator[bytes]:
+    for topic_id in {each for each, _ in group.offsets}:
+        if topic_id in image.topics and group.name in retained_for(image.topics[topic_id].settings):
+            yield topic_id
 
 
 def read_topics(group: Group, topics: Topics) -> Iterator[bytes]:

@@ -3,16 +3,33 @@
 Whole segments are deleted, oldest first, up to the first that must be kept. A segment may be deleted if it is
 below the log start offset, if its greatest timestamp is older than `retention_ms`, or if the log would still
 have at least `retention_bytes` without it. A segment that extends past the high watermark is always kept.
+Age alone does not delete a segment that a group in `retain_for` may still need.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Protocol
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple, Protocol
 
 FOR_EVER = -1
+NOTHING_NEEDED = 2**63 - 1
+
+
+class GroupProgress(NamedTuple):
+    """The offset below which each group has finished a log, and whether that may still be relied on."""
+
+    finished: Mapping[str, int]
+    is_fresh: Callable[[], bool]
+
+    def needed_from(self, groups: Iterable[str]) -> int:
+        """Return the first offset that one of the groups may still need. An unknown one needs everything."""
+        finished = self.finished if self.is_fresh() else {}
+        return min((finished.get(each, 0) for each in groups), default=NOTHING_NEEDED)
+
+
+UNKNOWN_PROGRESS = GroupProgress({}, lambda: False)
 
 
 class Extent(Protocol):
@@ -34,6 +51,7 @@ def count_unneeded(
     high_watermark: int,
     retention_ms: int,
     retention_bytes: int,
+    needed_from: int = NOTHING_NEEDED,
 ) -> int:
     """Return how many segments, oldest first, may be deleted. A retention limit of -1 means no limit.
 
@@ -49,6 +67,8 @@ def count_unneeded(
         too_large = retention_bytes != FOR_EVER and excess >= 0
         if below_start or too_large:
             continue
+        if segment.next_offset > needed_from:
+            return number
         if retention_ms == FOR_EVER or largest_timestamp_ms(number) >= now_ms - retention_ms:
             return number
     return len(segments)

@@ -123,6 +123,7 @@ def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> in
         high_watermark=log.high_watermark,
         retention_ms=log.settings.retention_ms,
         retention_bytes=log.settings.retention_bytes,
+        needed_from=log.needed_from,
     )
     return extents[count - 1].next_offset if count else 0
 

@@ -79,6 +79,9 @@ class Pointers:
     def _retain(self, tier: PartitionTier, leading: Leading) -> None:
         """Apply the total retention, once per interval."""
         log, settings, now_s = tier.log, tier.log.settings, self.clock.monotonic()
+        if not log.is_mirror and leading.wanted_start > max(tier.pointer.start_offset, log.needed_from):
+            # A group may have been named or reset while this start was waiting to be committed.
+            leading.wanted_start, leading.retention_at_s = 0, 0.0
         if now_s < leading.retention_at_s:
             return
         try:

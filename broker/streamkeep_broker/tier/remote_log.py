@@ -99,6 +99,11 @@ class RemoteLog:
             self._stored = self._downloads.take(Wanted(key, 0, load), wake)
         return self._stored
 
+    @property
+    def last_manifest(self) -> TierManifest:
+        """What `manifest` has last returned, which may have been for an earlier pointer."""
+        return self._covered
+
     def manifest(self, wake: Wake) -> TierManifest:
         """Return the part of the manifest that the pointer covers."""
         pointer = self.pointer

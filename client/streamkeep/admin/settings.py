@@ -9,6 +9,7 @@ from streamkeep_common.errors import (
     InvalidSettingError,
 )
 from streamkeep_common.mirroring import LOCAL_SETTINGS
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicSetting
 from streamkeep_proto.v1.settings_pb2 import (
     FROM_CLUSTER,
@@ -58,13 +59,24 @@ def overrides_in(topic: TopicInfo) -> dict[str, str]:
     return {each.name: each.value for each in topic.settings if source_name(each) == "topic"}
 
 
+def chosen_settings(topic: TopicInfo) -> dict[str, str]:
+    """Return the values that are not built in, except an empty `retain_for`, which older clusters refuse."""
+    return {
+        it.name: it.value
+        for it in topic.settings
+        if not it.is_default and (it.value or it.name != RETAIN_FOR)
+    }
+
+
 def carried_settings(topic: TopicInfo) -> dict[str, str]:
     """Return the overrides with which a mirror or a restored topic has this topic's values in effect.
 
     The cluster's defaults for local settings stay behind.
     """
-    shared = {e.name: e.value for e in topic.settings if not e.is_default and e.name not in LOCAL_SETTINGS}
-    return shared | overrides_in(topic)
+    own = overrides_in(topic)
+    return {
+        name: it for name, it in chosen_settings(topic).items() if name in own or name not in LOCAL_SETTINGS
+    }
 
 
 def setting_texts(given: SettingsArgument | None) -> dict[str, str]:

@@ -50,6 +50,12 @@ RENAMED: Final = Kind(
     _WARNING,
     "under a new name, the topic gets no group offsets and no queues, and counts as another topic",
 )
+READERS_APART: Final = Kind(
+    "readers-apart",
+    _WARNING,
+    "the retain_for of {topics} names {groups}, which get no offsets there: nothing is deleted by age until "
+    "they have read it, or are removed from that setting",
+)
 REPLACED: Final = Kind(
     "empty-topic-replaced", _NOTICE, "the restore replaces {topics}, which never had a record"
 )

@@ -12,7 +12,7 @@ from streamkeep_common.findings import Finding, listed
 from streamkeep_common.holds import hold_of
 from streamkeep_common.mirroring import LOCAL_SETTINGS, RESTORE_LINK_PREFIX, is_being_restored
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
-from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings
+from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings, retained_for
 from streamkeep_common.topics import KEEP_EVERYTHING, SCHEMAS_TOPIC, check_topic_name
 from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
@@ -161,6 +161,7 @@ def topic_findings(
         yield findings.EXPIRED()
     if latest:
         yield findings.LATEST()
+    readers = {(it.queue.share_group or it.group, at.topic) for it in backup.point.groups for at in it.topics}
     for name, source in sorted(names.items()):
         point, saved = next(_topics(backup, {source}))
         if not is_tiered:
@@ -172,6 +173,9 @@ def topic_findings(
             yield findings.SETTINGS_UNCHECKED(topic=name)
         if name != source:
             yield findings.RENAMED(topic=name)
+        for group in retained_for(saved.settings):
+            if name != source or (group, source) not in readers:
+                yield findings.READERS_APART(topic=name, group=group)
         if TopicSettings.of(saved.settings).compacts and any(each.end_offset for each in point.partitions):
             yield findings.NOT_COMPACTED(topic=name)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 
 from streamkeep._cluster.client import Client
 from streamkeep.admin.mirror_topics import alter_mirrors
@@ -17,11 +18,12 @@ from streamkeep.mirror.planning import is_compacted, settings_in
 from streamkeep.mirror.progress.points import partitions_in
 from streamkeep.offsets import AtTime
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_common.findings import Finding, listed
 from streamkeep_common.holds import hold_of, stops_compaction
 from streamkeep_common.mirroring import skipped_offsets, without_skipped
-from streamkeep_common.settings.topic import DELETE
+from streamkeep_common.settings.topic import DELETE, retained_for
+from streamkeep_common.share_groups import share_queue_name
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, TOPIC_WRITABLE, DeletionHold
@@ -106,7 +108,7 @@ def _ending(topic: TopicInfo, *, keep: bool) -> AlterTopicSettings:
 
 
 async def _too_old(client: Client, topic: TopicInfo) -> list[Finding]:
-    """Find the offsets before each partition's first record that is younger than `retention_ms`."""
+    """Find each partition's first records that are older than `retention_ms`, and wait for no group."""
     partitions = partitions_in([topic])
     cutoff = AtTime(max(0, client.clock.now_ms() - int(_limits(topic)["retention_ms"])))
     starts, ends = (
@@ -114,15 +116,28 @@ async def _too_old(client: Client, topic: TopicInfo) -> list[Finding]:
         await offsets_of(client, partitions, "latest"),
     )
     kept, gaps = await offsets_of(client, partitions, cutoff), skipped_offsets(topic.mirror, len(partitions))
+    stops = {each: ends[each] if kept[each] < 0 else kept[each] for each in partitions}
+    for group in retained_for(settings_in(topic)):
+        committed = await _committed(client, group, topic.name)
+        stops = {each: min(stop, committed.get(each, 0)) for each, stop in stops.items()}
     return [
         findings.TOO_OLD(topic=each.topic, partition=each.partition, offsets=offsets)
         for each in partitions
         for offsets in without_skipped(
-            range(starts[each], ends[each] if kept[each] < 0 else kept[each]),
+            range(starts[each], max(starts[each], stops[each])),
             gaps.get(each.partition, range(0)),
             end_offset=ends[each],
         )
     ]
+
+
+async def _committed(client: Client, group: str, topic: str) -> dict[TopicPartition, int]:
+    """Return the offsets of a group or, if it has none, those that it has as a share group of the topic."""
+    with suppress(UnknownGroupError):
+        for name in (group, share_queue_name(group, topic)):
+            if found := (await admin_of(client).list_group_offsets([name])).values_or_raise()[name]:
+                return {each: committed.offset for each, committed in found.items()}
+    return {}
 
 
 async def _too_large(client: Client, topics: Collection[TopicInfo]) -> list[Finding]:

@@ -60,6 +60,12 @@ PARTITIONS_DIFFER = _error(
 )
 SETTING_DIFFERS = _error("setting-differs", "topic {topic} has {item}={theirs}, but its mirror has {ours}")
 SETTING_UNMAPPED = _warning("setting-unmapped", "these configs of topic {topic} are not copied: {items}")
+READERS_APART = _warning(
+    "readers-apart",
+    "the retain_for of {topics} names {groups}, whose offsets the link does not copy: the destination keeps "
+    "tombstones for them, and all records after a failover",
+    "Add these groups to the link file, or remove them from retain_for after the failover.",
+)
 SOURCE_REBUILT = _error(
     "source-rebuilt",
     "a rebuild of the source has lost the settings of {topics}, so the link copies neither their settings "

@@ -41,7 +41,7 @@ def if_given(due: Sequence[Due | None] | Due | None) -> dict[str, Any]:
 
 
 class Retention(NamedTuple):
-    """How long a topic keeps a record. `length_ms` is None if that is forever, or not known."""
+    """How long a topic keeps a record. `length_ms` is None if that is as long as needed, or not known."""
 
     length_ms: int | None = None
     counts_from_append: bool | None = None
@@ -57,7 +57,8 @@ class Retention(NamedTuple):
         return (
             f"the job is due {about(age_ms)} after its timestamp, but topic '{topic}' may delete it before "
             f"then, because its retention_ms is {self.length_ms} ({about(self.length_ms or 0)}); raise that "
-            f"with `streamctl topic alter {topic} --set retention_ms=DURATION`"
+            f"with `streamctl topic alter {topic} --set retention_ms=DURATION`, or add the queue to "
+            "the topic's retain_for"
         )
 
 

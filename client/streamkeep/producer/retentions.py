@@ -12,6 +12,7 @@ from streamkeep.producer.due import Retention
 from streamkeep_common import methods
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError, raise_if_error
+from streamkeep_common.settings.topic import retained_for
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicSettingsRequest
 
 FRESH_S = 5.0
@@ -29,10 +30,15 @@ class _Answer(NamedTuple):
 
 
 class Retentions:
-    """A cache of topics' retentions. One that cannot be looked up is unknown, and so refuses nothing."""
+    """A cache of topics' retentions. One that cannot be looked up is unknown, and so refuses nothing.
 
-    def __init__(self, client: Client) -> None:
+    A topic keeps its jobs indefinitely if its `retain_for` names `queue`. A sender does not know the queue,
+    so any name counts for it.
+    """
+
+    def __init__(self, client: Client, queue: str | None = None) -> None:
         self._client = client
+        self._queue = queue
         self._answers: dict[str, _Answer] = {}
         self._asking = asyncio.Lock()
         self._lookups = 0
@@ -76,5 +82,6 @@ class Retentions:
             return unknown, 0 if isinstance(error, UnknownTopicError) else AFTER_FAILURE_S
         settings = {each.name: each.value for each in response.topics[0].settings}
         length_ms = int(settings["retention_ms"])
-        deletes = length_ms >= 0 and "delete" in settings.get("cleanup_policy", "delete")
+        waits = any(self._queue in (None, each) for each in retained_for(settings))
+        deletes = length_ms >= 0 and not waits and "delete" in settings.get("cleanup_policy", "delete")
         return Retention(length_ms if deletes else None, settings.get("timestamp_type") == "append"), FRESH_S

@@ -145,7 +145,8 @@ class Notices:
             if not retention.outlives(age_ms) and self._may_warn("delay"):
                 _logger.warning(
                     "%s, but may be deleted before then, because the topic's retention_ms is %d; raise that "
-                    "with `streamctl topic alter %s --set retention_ms=DURATION`",
+                    "with `streamctl topic alter %s --set retention_ms=DURATION`, or add the queue to the "
+                    "topic's retain_for",
                     which,
                     retention.length_ms,
                     topic,

@@ -12,6 +12,7 @@ from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.state import PARKED, WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
+from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, QueuePartitionInfo, UnfinishedRecord
 
 MAX_LISTED = 5
@@ -142,7 +143,12 @@ def _problems(queue: HostedQueue, longest_wait_ms: int) -> Iterator[str]:
         yield f"topic {queue.definition.topic} does not exist"
     if queue.topic is not None and ((delay_ms := queue.definition.delay_ms) or longest_wait_ms):
         settings = TopicSettings.of(queue.topic.settings)
-        if settings.deletes and 0 <= settings.retention_ms <= max(delay_ms, longest_wait_ms):
+        is_retained = owning_group(queue.group.name, queue.definition) in settings.retain_for
+        if (
+            settings.deletes
+            and not is_retained
+            and 0 <= settings.retention_ms <= max(delay_ms, longest_wait_ms)
+        ):
             is_delay = delay_ms >= settings.retention_ms
             cause = f"delay_ms is {delay_ms}" if is_delay else f"the last is due in {longest_wait_ms} ms"
             yield (

@@ -261,11 +261,17 @@ class Cleaner:
                     log.owner.log_damaged(result[DAMAGED])
                     raise StorageFailedError(f"compaction found damage in {log.path}: {result[DAMAGED]}")
                 cleaned = CleanedSegment(**result)
+                if cleaned.newly_dropped_end > log.needed_from:
+                    raise WorkEndedError(
+                        "a group in retain_for may now need tombstones that were to be dropped"
+                    )
                 count = len(cleaned.base_offsets)
                 log.cleaning.may_have_tombstones |= cleaned.has_tombstones
                 await self._logs.replace_segments(log, cleaned, remaining[:count])
                 remaining = remaining[count:]
                 done.append(cleaned)
+        if task.now_ms - (log.cleaning.cleaned_at_ms or task.now_ms) >= task.delete_retention_ms:
+            log.cleaning.swept_end = min(task.cleaned_end, task.drop_below, task.needed_from)
         log.cleaning.cleaned_at_ms = task.now_ms
         log.cleaning.may_have_tombstones = any(each.has_tombstones for each in done)
         return Passed(
@@ -288,6 +294,7 @@ class Cleaner:
             stamp_ms=self._time.stamp_ms(),
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
+            needed_from=log.needed_from,
             last_offset=log.high_watermark - 1,
             live_producers=list(log.producers.by_id),
             aborted=log.transactions.aborted.overlapping(log.compacted.cleaned_end, end_offset),
@@ -327,6 +334,7 @@ def _has_expired_tombstones(log: PartitionLog, now_ms: int) -> bool:
         and cleaned_end > log.log_start_offset
         and now_ms - state.cleaned_at_ms >= log.settings.delete_retention_ms
         and (copied_up_to is None or copied_up_to >= cleaned_end)
+        and (log.needed_from >= cleaned_end or log.needed_from > state.swept_end)
     )
 
 

@@ -19,6 +19,7 @@ from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_broker.log.compaction.replacement import cleaned_path
 from streamkeep_broker.log.compaction.rewriter import Rewriter, Rules
 from streamkeep_broker.log.compaction.segment_frames import Pace, SegmentFile, frames_of
+from streamkeep_broker.log.retention import NOTHING_NEEDED
 from streamkeep_broker.log.segment.files import INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUFFIX
 from streamkeep_broker.log.segment.frame_walk import Frame, FrameWalk
 from streamkeep_broker.log.segment.segment_index import SegmentIndex
@@ -59,6 +60,7 @@ class CleaningTask:
     """The offset of the log's last committed record, which is never removed."""
     last_visible_offset: int = -1
     """An offset in the last batch that is neither a marker nor aborted. Its last record is never removed."""
+    needed_from: int = NOTHING_NEEDED
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -108,6 +110,7 @@ def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment
         task.stamp_ms,
         task.last_offset,
         task.last_visible_offset,
+        task.needed_from,
     )
     for group in task.groups:
         if mapped := [segment for segment in group if segment[0] < mapped_end]:

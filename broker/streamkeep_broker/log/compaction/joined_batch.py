@@ -11,7 +11,7 @@ from streamkeep_common.errors import BatchTooLargeError
 from streamkeep_common.limits import KIB, MAX_HEADERS_PER_BATCH, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
 from streamkeep_common.records import FrameHeader, RecordColumns, codec_of
 from streamkeep_common.records.compacted import Stamp, compacted_frame
-from streamkeep_common.records.frame import TOMBSTONE_TIME
+from streamkeep_common.records.frame import TOMBSTONE_TIME, TOMBSTONES_DROPPED
 
 FULL_BYTES = 512 * KIB
 """The uncompressed size of keys, values and headers at which a merged batch is complete."""
@@ -57,6 +57,10 @@ class JoinedBatch:
     @property
     def is_full(self) -> bool:
         return self._size >= FULL_BYTES
+
+    @property
+    def lacks_tombstones(self) -> bool:
+        return bool(self._flags & TOMBSTONES_DROPPED)
 
     def can_merge(
         self, header: FrameHeader, columns: RecordColumns, indexes: Sequence[int], tombstones_ms: int

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from streamkeep_broker.log.compaction.joined_batch import JoinedBatch
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
+from streamkeep_broker.log.retention import NOTHING_NEEDED
 from streamkeep_common.limits import KIB
 from streamkeep_common.records import (
     CONTROL,
@@ -70,6 +71,12 @@ class Rules(NamedTuple):
     last_visible_offset: int = -1
     """An offset in the last batch that is neither a marker nor aborted. Its last record is kept too, because
     consumers deliver nothing after it.
+    """
+    needed_from: int = NOTHING_NEEDED
+    """The first offset that a group in `retain_for` may still need.
+
+    A batch that reaches it loses no tombstone or marker, and is not merged with one that has. Its readers
+    would otherwise see TOMBSTONES_DROPPED, and have to assume that they have missed deletions.
     """
 
 
@@ -125,8 +132,10 @@ class Rewriter:
             alone.add(header, columns, left.indexes, tombstones_ms=left.tombstones_ms, flags=left.flags)
             return [*self.finish(), *alone.frames()]
         done = []
-        if self._joined is None or not self._joined.can_merge(
-            header, columns, left.indexes, left.tombstones_ms
+        if (
+            self._joined is None
+            or self._stays_apart(self._joined, header)
+            or not self._joined.can_merge(header, columns, left.indexes, left.tombstones_ms)
         ):
             done = self.finish()
             self._joined = JoinedBatch(header)
@@ -140,15 +149,27 @@ class Rewriter:
         joined, self._joined = self._joined, None
         return [] if joined is None else joined.frames()
 
+    def _stays_apart(self, joined: JoinedBatch, header: FrameHeader) -> bool:
+        """Return whether the next batch is still needed, and `joined` has lost tombstones or may do so."""
+        needed_from = self._rules.needed_from
+        return header.next_offset > needed_from and (
+            joined.next_offset <= needed_from or joined.lacks_tombstones
+        )
+
     def _keeps_marker(self, header: FrameHeader) -> bool:
         rules = self._rules
         is_recent = rules.now_ms - header.append_time_ms < rules.delete_retention_ms
         has_needed_sequence = header.base_sequence > 0 and self._is_producers_last(header)
-        return is_recent or has_needed_sequence or not self._may_drop(header.base_offset)
+        return is_recent or has_needed_sequence or not self._may_drop(header, header.base_offset)
 
-    def _may_drop(self, offset: int) -> bool:
+    def _may_drop(self, header: FrameHeader, offset: int) -> bool:
         """Return whether a tombstone or marker at this offset may be dropped once it is old enough."""
-        return offset < self._rules.drop_below and offset != self._rules.last_offset
+        rules = self._rules
+        return (
+            offset < rules.drop_below
+            and offset != rules.last_offset
+            and header.next_offset <= rules.needed_from
+        )
 
     def _final_index(self, header: FrameHeader, columns: RecordColumns) -> int | None:
         """Return the index of the batch's last record if it must stay because the log ends with it."""
@@ -188,7 +209,9 @@ class Rewriter:
             return Survivors(indexes, max(rules.now_ms, rules.stamp_ms), flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= rules.delete_retention_ms:
-            dropped = {index for index in tombstones if index != final and self._may_drop(offsets[index])}
+            dropped = {
+                index for index in tombstones if index != final and self._may_drop(header, offsets[index])
+            }
             if dropped:
                 indexes = [index for index in indexes if index not in dropped]
                 flags |= TOMBSTONES_DROPPED

@@ -136,7 +136,9 @@ async def _commit_offsets(
 
 async def _fetch_offsets(
     host: GroupHost, caller: Caller, request: FetchOffsetsRequest, proceed: Proceed
-) -> FetchOffsetsResponse:
+) -> Any:
+    if caller.info.is_broker:  # for `retain_for`
+        return await proceed(request)
     guard = each_item(
         methods.FETCH_OFFSETS,
         {"groups": partial(_check_fetch, host)},

@@ -20,6 +20,7 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import InvalidTopicNameError, UnknownPartitionError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.records import FRAME_HEADER_BYTES
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import check_topic_name, is_internal
 
 _logger = get_logger(__name__)
@@ -127,6 +128,7 @@ class SourceOutput:
     async def _read_rules(self, topic: str) -> TopicRules:
         settings = await ClusterAdmin(self._client).describe_topic_settings(topic)
         policy = settings["cleanup_policy"].value
+        waits = RETAIN_FOR in settings and settings[RETAIN_FOR].value
 
         def bound_ms(name: str) -> float:
             bound = int(settings[name].value)
@@ -137,5 +139,5 @@ class SourceOutput:
             max_batch_bytes=int(settings["max_batch_bytes"].value),
             before_ms=bound_ms("timestamp_before_max_ms"),
             after_ms=bound_ms("timestamp_after_max_ms"),
-            retention_ms=bound_ms("retention_ms") if "delete" in policy else math.inf,
+            retention_ms=bound_ms("retention_ms") if "delete" in policy and not waits else math.inf,
         )

@@ -24,6 +24,7 @@ from streamkeep_common.authorization.terms import (
 from streamkeep_common.findings import Finding
 from streamkeep_common.image.access import acl_from_record
 from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.settings.topic import retained_for
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -66,6 +67,7 @@ def differences(state: LinkState, facts: Facts) -> list[Finding]:
     return [
         *(each for plan in facts.plans.values() for each in _of_settings(plan)),
         *companions.missing_companions(facts.selection, facts.latest.groups, facts.latest.configs),
+        *_of_retained_groups(facts),
         *_of_logs(facts),
         *_of_old_sources(facts),
         *of_groups(facts.due, facts.latest, facts.groups, followed),
@@ -149,6 +151,13 @@ def _of_settings(plan: TopicPlan) -> Iterator[Finding]:
     if source.hold.cause and not mirror.deletion_hold.cause:
         yield codes.HOLD_NOT_COPIED(topic=name)
     yield from weakenings(name, source.durability, durability_of(mirror))
+
+
+def _of_retained_groups(facts: Facts) -> Iterator[Finding]:
+    for name, plan in facts.plans.items():
+        for group in retained_for(plan.pair[0].settings) if plan.pair else ():
+            if not facts.config.selects_group(group):
+                yield codes.READERS_APART(topic=name, group=group)
 
 
 def _of_logs(facts: Facts) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence, Set
 
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.routing import Asked, ask_leaders
+from streamkeep.admin.settings import chosen_settings
 from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
 from streamkeep.mirror.companions import Selection
 from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
@@ -165,7 +166,7 @@ def source_topic(topic: TopicInfo) -> SourceTopic:
         topic.topic_id,
         mirror.origin_id or topic.topic_id,
         len(topic.partitions),
-        {each.name: each.value for each in topic.settings if not each.is_default},
+        chosen_settings(topic),
         is_writable=mirror.state == TOPIC_WRITABLE,
         mirror_of=mirror.peer_cluster_id if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
         generation=mirror.generation,
