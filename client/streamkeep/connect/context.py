@@ -52,6 +52,9 @@ class Context:
     recoveries: int = 0
     """During a PlannedSink's `store`: how many forced recoveries of the cluster came before the range's last
     offset. A cluster that was restored from a copy uses offsets again, so make this a part of file names."""
+    stored: set[str] = field(default_factory=set)
+    """Where a PlannedSink may note the files of an unfinished `store`, to skip them in the next attempt.
+    An attempt that adds one counts as progress. Remove them when the range is complete."""
     redact: Callable[[str], str] = str
     """A function that removes secrets from a text.
 

@@ -27,6 +27,10 @@ class Unavailable(Exception):
         self.retry_after_s = retry_after_s
 
 
+class TooSlow(Unavailable):
+    """Raised by a sink whose write was rolled back because it took too long. It then gets fewer records."""
+
+
 class Refused(Exception):
     """Raised when retrying cannot help, as with a wrong setting. The task stops until the connector is
     changed or restarted. The message should say what to do."""

@@ -328,3 +328,21 @@ async def test_the_last_release_and_this_one_take_turns_without_a_copy_or_a_noti
     assert (len(capture.records()), await notices(capture)) == (6, {})
     await capture.run(BIGINT, "delete from items where id = 4")
     assert (names(capture), await notices(capture)) == ("abcef", {})
+
+
+async def test_keep_asks_for_a_copy_only_if_a_key_or_a_listed_column_of_that_table_changes(capture, db):
+    db.sql(
+        "create table other (id int primary key, name text, age int); insert into other values (1, 'x', 9)"
+    )
+    capture.definition["config"]["tables"] = ["items", "other"]
+    capture.definition["transform"] = transform = {"type": "keep", "fields": {"items": ["id", "name"]}}
+    with pytest.raises(Refused, match="add one for 'other'"):
+        await capture.check()
+    transform["fields"]["other"] = ["age"]
+    await capture.run(fill(1, 1))
+    assert (capture.values(), capture.values("other")) == ([{"id": 1, "name": "item 1"}], [{"age": 9}])
+    for change in ("rename name to title", "add rank int default 1", "alter rank type text", "drop title"):
+        await capture.run(f"alter table other {change}", "update other set age = age + 1")
+        assert await notices(capture) == {}
+    await capture.run("alter table other alter age type text")
+    assert "column age has a new type" in (await notices(capture))["public.other"]

@@ -8,7 +8,7 @@ from streamkeep.connect import Record, Refused
 from streamkeep.connect.records import DecodedRecord
 from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.settings.schema import build
-from streamkeep.connect.settings.transforms import Keep, Mask, Rename
+from streamkeep.connect.settings.transforms import Keep, Mask, Rename, Route
 from streamkeep.datatypes.field_changes import FieldChanges
 
 KEEP = Keep(frozenset({"id", "price"}))
@@ -53,3 +53,29 @@ def test_a_field_that_the_input_lacks_or_that_keep_has_removed_is_reported():
     first, second = rules.unmatched(["key", "cost", "ssn"])
     assert "'keep' names the field 'id'" in first
     assert "'mask' names the field 'ssn'" in second
+
+
+BY_TABLE = build(Keep, {"fields": {"products": ["id", "name"], "customers": ["id"], "old.products": ["id"]}})
+
+
+@pytest.mark.parametrize(
+    ("topic", "names"),
+    [("shop.public.products", ["id", "name"]), ("shop.old.products", ["id"]), ("customers", ["id"])],
+)
+def test_each_table_publishes_only_its_own_list(topic, names):
+    assert list(json.loads(BY_TABLE(Record(topic, b'{"id":1,"name":"x","ssn":2}')).value)) == names
+
+
+def test_a_table_without_a_list_is_refused():
+    with pytest.raises(Refused, match="add one for 'byproducts'"):
+        BY_TABLE(Record("shop.public.byproducts", b"{}"))
+
+
+def test_a_list_is_compared_with_its_own_table_after_routes():
+    rules = FieldRules([Route("products", "items"), BY_TABLE])
+    (message,) = rules.unmatched_in({"items": ["id"], "customers": ["id", "name"]})
+    assert message.startswith("in items, the transform 'keep' names the field 'name'")
+
+
+def test_a_custom_transform_may_use_a_field_that_is_not_listed():
+    assert FieldRules([KEEP, print]).is_unlisted("ssn") and not FieldRules([print, KEEP]).is_unlisted("ssn")

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from difflib import SequenceMatcher, get_close_matches
+from itertools import chain
 from typing import NamedTuple
 
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.records import Record
 from streamkeep.connect.settings.schema import suggestion
 from streamkeep.connect.settings.transforms import Cast, Drop, Keep, Mask, Rename, Route, Transform
 
@@ -19,11 +23,25 @@ class Escape(NamedTuple):
     new: str
 
 
-class FieldRules:
-    """Follows field names through a list of transforms."""
+def _for_topic(transforms: Sequence[Transform], topic: str | None) -> Iterator[Transform]:
+    """Give each `keep` one list: that of the topic, or the fields of all tables if the topic is unknown."""
+    for each in transforms:
+        if isinstance(each, Keep) and each.tables:
+            everything = frozenset(name for table in each.tables.values() for name in table.fields)
+            yield Keep(everything) if topic is None else each.for_topic(topic)
+            continue
+        if topic is not None and not isinstance(each, _Edit):
+            topic = each(Record(topic, None)).topic if isinstance(each, Route) else None
+        yield each
 
-    def __init__(self, transforms: Sequence[Transform] = ()) -> None:
-        self._transforms = transforms
+
+class FieldRules:
+    """Follows field names through a list of transforms, for all records or for those of one input topic."""
+
+    def __init__(self, transforms: Sequence[Transform] = (), topic: str | None = None) -> None:
+        self._given = transforms
+        self._topic = topic
+        self._transforms = transforms = list(_for_topic(transforms, topic))
         edits = (each for each in transforms if isinstance(each, _Edit))
         self.named = {name for each in edits for name in each.fields}
         self.hidden = set(filter(self.hides, self.named))
@@ -32,6 +50,21 @@ class FieldRules:
         )
         self._has_keep = any(isinstance(each, Keep) for each in transforms)
         self.kept = set(filter(self.exposes, self.named)) if self._has_keep else set()
+
+    def of(self, topic: str) -> FieldRules:
+        """Return the rules for one input topic. Raises Refused if `keep` has no list for it."""
+        return FieldRules(self._given, topic)
+
+    def is_unlisted(self, name: str) -> bool:
+        """Return whether `keep` removes the input field before any custom transform can use it."""
+        for each in self._transforms:
+            if isinstance(each, Rename):
+                name = each.fields.get(name, name)
+            elif isinstance(each, Keep) and name not in each.fields:
+                return True
+            elif not isinstance(each, _Edit | Route):
+                break
+        return False
 
     def is_harmless(self, name: str) -> bool:
         """Return whether the user has decided about this input field. `keep` decides about every field."""
@@ -61,21 +94,34 @@ class FieldRules:
                 return each
         return None
 
+    def unmatched_in(
+        self, topics: Mapping[str, Collection[str]], *, only_misspelled: bool = False
+    ) -> list[str]:
+        """Like `unmatched`, given each topic's fields. A table's own list must match that table."""
+        messages = self.unmatched(chain.from_iterable(topics.values()), only_misspelled=only_misspelled)
+        for topic, names in sorted(topics.items()):
+            with suppress(Refused):  # The connector may no longer read this topic.
+                own = self.of(topic).unmatched(names, only_misspelled=only_misspelled)
+                messages += [f"in {topic}, {each}" for each in own]
+        return messages
+
     def unmatched(self, names: Iterable[str], *, only_misspelled: bool = False) -> list[str]:
         """Return a message for each field that a transform names and that the input fields do not provide.
 
-        With `only_misspelled`, a field counts only if there is one of a similar name.
+        With `only_misspelled`, a field counts only if there is one of a similar name. The rules for one
+        topic check only the lists for its table, and those for all records only the other transforms.
         """
         present, messages = set(names), []
-        for each in self._transforms:
+        for given, each in zip(self._given, self._transforms, strict=True):
             if isinstance(each, Route):
                 continue
             if not isinstance(each, _Edit):
                 break  # A custom transform can add any field.
+            is_checked = (each is given) == (self._topic is None)
             messages += [
                 f"the transform '{type(each).__name__.lower()}' names the field '{name}', which the records "
                 f"do not have{suggestion(name, sorted(present))}"
-                for name in sorted(set(each.fields) - present)
+                for name in sorted(set(each.fields) - present if is_checked else ())
                 if not only_misspelled
                 or get_close_matches(name.lower(), [*map(str.lower, present - self.named)])
             ]
@@ -84,7 +130,7 @@ class FieldRules:
             elif isinstance(each, Drop):
                 present -= each.fields
             elif isinstance(each, Keep):
-                present &= each.fields
+                present.intersection_update(each.fields)
         return messages
 
     def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Escape]:

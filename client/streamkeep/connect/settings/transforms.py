@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -124,15 +125,37 @@ class Rename(_RowTransform):
 class Keep(_RowTransform):
     """Removes all fields but these, so that a new or renamed field is not published."""
 
-    fields: frozenset[str]
-    """The names of the fields to publish. A schema's aliases do not count."""
+    fields: frozenset[str] | dict[str, frozenset[str]]
+    """The names of the fields to publish: one list, or a list for each table. A table is named by its topic,
+    or by its end after a dot, such as `orders` or `public.orders`. A schema's aliases do not count."""
     edits_wrapper = False
 
     def __post_init__(self) -> None:
-        if not self.fields:
-            raise ValueError("keep: `fields` must name at least one field")
+        if not self.fields or (isinstance(self.fields, dict) and not all(self.fields.values())):
+            raise ValueError("keep: `fields` must name at least one field in each list")
+
+    @cached_property
+    def tables(self) -> dict[str, Keep]:
+        """Return the transform of each table, or nothing if there is one list for all."""
+        return (
+            {name: Keep(each) for name, each in self.fields.items()} if isinstance(self.fields, dict) else {}
+        )
+
+    def for_topic(self, topic: str) -> Keep:
+        """Return the transform of the table with the longest name that fits, or raise Refused."""
+        name = topic
+        while name not in self.tables:
+            _, dot, name = name.partition(".")
+            if not dot:
+                raise Refused(
+                    f"the transform 'keep' has no list for the topic '{topic}'; add one for "
+                    f"'{topic.rpartition('.')[2]}' to its `fields`"
+                )
+        return self.tables[name]
 
     def __call__(self, record: Record) -> Record:
+        if self.tables:
+            return self.for_topic(record.topic)(record)
         if isinstance(record, DecodedRecord) and record.value_changes.wrapper:  # Its types name every field.
             record.headers = [each for each in record.headers if each[0] != TYPES_HEADER]
         return super().__call__(record)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from streamkeep.connect.errors import Refused, Rejected
+from streamkeep.connect.errors import Refused, Rejected, TooSlow
 from streamkeep.connect.records import Range, Record
 from streamkeep.connect.tasks.runtime import may_blame_record
 from streamkeep.connect.tasks.sink_consumer import offset_of
@@ -28,6 +28,9 @@ class Bisector:
     An error other than Rejected may be the sink's own fault, so the call is tried up to TRIES times before
     any record is blamed. After each of those failures, the `recover` callback can reopen the sink, or raise
     to give up.
+
+    A call that is too slow is bisected too, but no record is blamed for it. So is one that has more records
+    than `allows` accepts.
     """
 
     def __init__(
@@ -35,7 +38,9 @@ class Bisector:
         call: Callable[[Range, Sequence[Record]], Awaitable[None]],
         reject: Callable[[Mapping[int, Exception]], Awaitable[None]],
         recover: Callable[[int], Awaitable[None]],
+        allows: Callable[[int], bool] = lambda _records: True,
     ) -> None:
+        self._allows = allows
         self._call = call
         self._reject = reject
         self._recover = recover
@@ -46,16 +51,18 @@ class Bisector:
         records that it accepted. The successful calls together cover the offset range `span`, in order and
         without gaps.
         """
-        while (error := await self._attempt(span, records)) is not None:
-            offsets = _offsets(records)
-            if blamed := _rejected_offsets(error, records) or (offsets if len(offsets) == 1 else []):
-                records = await self._without(records, blamed, error)
-                continue
-            middle = offsets[len(offsets) // 2]
-            cut = bisect_left(records, middle, key=offset_of)
-            first = await self.call_in_parts(span._replace(end=middle), records[:cut])
-            return first + await self.call_in_parts(span._replace(start=middle), records[cut:])
-        return list(records)
+        while self._allows(len(records)) or not _can_split(records):
+            if (error := await self._attempt(span, records)) is None:
+                return list(records)
+            blamed = _rejected_offsets(error, records) or ([] if _can_split(records) else _offsets(records))
+            if not blamed:
+                break
+            records = await self._without(records, blamed, error)
+        offsets = _offsets(records)
+        middle = offsets[len(offsets) // 2]
+        cut = bisect_left(records, middle, key=offset_of)
+        first = await self.call_in_parts(span._replace(end=middle), records[:cut])
+        return first + await self.call_in_parts(span._replace(start=middle), records[cut:])
 
     async def call_whole(self, span: Range, records: Sequence[Record]) -> list[Record]:
         """Remove bad records until the sink accepts all remaining records in a single call, and return those
@@ -89,6 +96,8 @@ class Bisector:
             try:
                 await self._call(span, records)
             except Exception as error:
+                if isinstance(error, TooSlow) and _can_split(records):
+                    return error
                 if not records or not may_blame_record(error):
                     raise
                 if isinstance(error, Rejected) or self._failures == TRIES:
@@ -104,6 +113,10 @@ class Bisector:
         rejected = dict.fromkeys(offsets, error)
         await self._reject(rejected)
         return [each for each in records if each.offset not in rejected]
+
+
+def _can_split(records: Sequence[Record]) -> bool:
+    return bool(records) and records[0].offset != records[-1].offset
 
 
 def _offsets(records: Sequence[Record]) -> list[int]:

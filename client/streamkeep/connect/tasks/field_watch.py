@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import chain, repeat
+from itertools import repeat
 from typing import Any
 
 from streamkeep.connect.context import Context
@@ -129,8 +130,9 @@ class FieldWatch:
     async def _report_missing(self, columns: Columns, earlier: Sequence[Seen]) -> None:
         latest = Seen(dict(columns.types), columns.origin)
         is_new = _is_new(latest, earlier)
-        renamed = (self._rules.kept & columns.aliases).difference(latest.layout)
-        for name in sorted(renamed | missing_kept(self._rules, earlier if is_new else (), latest)):
+        rules = self._rules.of(columns.topic)
+        renamed = (rules.kept & columns.aliases).difference(latest.layout)
+        for name in sorted(renamed | missing_kept(rules, earlier if is_new else (), latest)):
             await self._context.notices.post(
                 f"kept:{name}",
                 f"some records of {columns.topic} no longer have the column {name!r}, which `keep` lists. "
@@ -139,21 +141,26 @@ class FieldWatch:
             )
 
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
-        parts = ((each["types"], each["matched"], *each.get("layouts", ())) for each in stored.values())
-        found = {name for each in chain.from_iterable(parts) for name in each}
-        if not (problems := self._rules.unmatched(found)):
+        found: dict[str, set[str]] = defaultdict(set)
+        for key, each in stored.items():
+            found[key[0]].update(each["types"], each["matched"], *each.get("layouts", ()))
+        if not (problems := self._rules.unmatched_in(found)):
             await self._context.notices.withdraw(_SUBJECT)
         elif {key[0] for key in stored}.issuperset(await self._topics()):
             await self._context.notices.post(_SUBJECT, "; ".join(problems))
 
     def _warn_of_lookalikes(self, records: Sequence[Record]) -> None:
         """Without a schema, any field may come later, so only a similar name is a reason to warn."""
-        found: set[str] = set()
+        found: dict[str, set[str]] = defaultdict(set)
         for record in records:
-            if record.value and len(found) < _MAX_COLUMNS and not _table_of(dict(record.headers)):
+            if (
+                record.value
+                and len(found[record.topic]) < _MAX_COLUMNS
+                and not _table_of(dict(record.headers))
+            ):
                 with suppress(ValueError, TypeError):  # The transform rejects it.
-                    found.update(decode_object(record.value))
-        for problem in self._rules.unmatched(found, only_misspelled=True):
+                    found[record.topic].update(decode_object(record.value))
+        for problem in self._rules.unmatched_in(found, only_misspelled=True):
             _logger.warning("%s: so far, %s", self._context.name, problem)
 
 

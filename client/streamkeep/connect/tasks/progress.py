@@ -70,6 +70,10 @@ class Progress:
         else:
             self._idle_s, self.is_busy = self._clock.monotonic(), False
 
+    def wrote_part(self) -> None:
+        """Record that a long write is advancing, so that it does not count as stalled."""
+        self._idle_s = self._clock.monotonic()
+
     def succeeded(self) -> None:
         """Mark the task as running and reset its retries, after it made progress or found nothing to do."""
         self._idle_s, self.is_busy, self.attempts, self._failure = self._clock.monotonic(), False, 0, {}

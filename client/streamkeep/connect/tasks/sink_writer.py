@@ -10,17 +10,21 @@ from functools import partial
 from typing import Any
 
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
-from streamkeep.connect.errors import Rejected, Unavailable
+from streamkeep.connect.errors import Rejected, TooSlow, Unavailable
 from streamkeep.connect.records import Columns, Partition, Range, Record, size_of
 from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.tasks.batch_limit import BatchLimit
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
 from streamkeep.connect.tasks.field_watch import FieldWatch, published_columns
 from streamkeep.connect.tasks.progress import Progress, error_text
 from streamkeep.connect.tasks.recoveries import recovery_offsets
 from streamkeep.connect.tasks.sink_consumer import offset_of
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
 
 _RETRY_WAIT_S = 0.1
 _RECORDS_PER_TURN = 1_000
@@ -40,6 +44,7 @@ class SinkWriter:
         self._progress = progress
         self._dead_letters = dead_letters
         self._opened = AsyncExitStack()
+        self._limit = BatchLimit()
         self._encoded: object = None
         self._decoder: SchemaDecoder | None = None
 
@@ -58,7 +63,7 @@ class SinkWriter:
     ) -> None:
         records, bad = await self._transformed(originals)
         await self._send_to_dead_letters(bad)
-        bisector = Bisector(self._call, partial(self._reject, originals), self._recover)
+        bisector = Bisector(self._call, partial(self._reject, originals), self._recover, self._limit.allows)
         if not isinstance(self.sink, PlannedSink):
             records = await bisector.call_in_parts(span, records)
         elif records := await bisector.call_whole(span, records):
@@ -72,7 +77,7 @@ class SinkWriter:
                 )
             context = self._progress.context
             context.recoveries = bisect_left(await recovery_offsets(context.client, span.partition), span.end)
-            await self.sink.store(span, encoded)
+            await self._store(span, encoded)
         self._progress.records += len(records)
         self._progress.bytes += size_of(records)
 
@@ -100,11 +105,38 @@ class SinkWriter:
 
     async def _call(self, span: Range, records: Sequence[Record]) -> None:
         if isinstance(self.sink, TransactionalSink):
-            await self.sink.write_range(span, records)
+            await self._write_range(span, records)
         elif records and isinstance(self.sink, PlannedSink):
             self._encoded = await self.sink.encode(span, records)
         elif records:
             await self.sink.write(records)
+
+    async def _write_range(self, span: Range, records: Sequence[Record]) -> None:
+        context = self._progress.context
+        began_s = context.client.clock.monotonic()
+        try:
+            await self.sink.write_range(span, records)
+        except TooSlow as error:
+            self._limit.timed_out(len(records), context.client.clock.monotonic() - began_s)
+            if len(records) > 1:
+                why = context.redact(str(error).partition("\n")[0])
+                _logger.warning(
+                    "%s: %s; writing %d records at a time", context.name, why, self._limit.records
+                )
+            raise
+        self._limit.succeeded(len(records), context.client.clock.monotonic() - began_s)
+        self._progress.wrote_part()
+
+    async def _store(self, span: Range, encoded: object) -> None:
+        """Store a range. An attempt that fails further on than the last one resets the count of attempts."""
+        stored = self._progress.context.stored
+        before = len(stored)
+        try:
+            await self.sink.store(span, encoded)
+        except Exception:
+            if len(stored) > before:
+                self._progress.succeeded()
+            raise
 
     async def _recover(self, failures: int) -> None:
         """Close and reopen the sink after an unexpected error. `failures` is the number of such errors in the

@@ -101,7 +101,9 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
                 raise Refused(batch.rejected[0][1])
             layouts += self.columns_of(batch.records) if batch else ()
         found = {name for each in layouts for name, _ in each.types}
-        for problem in FieldRules(self.context.transforms).unmatched(found) if found else ():
+        for problem in (
+            FieldRules(self.context.transforms).unmatched_in({layouts[0].topic: found}) if found else ()
+        ):
             log.warning("%s", problem)
 
     def columns_of(self, records: Sequence[Record]) -> Iterator[Columns]:

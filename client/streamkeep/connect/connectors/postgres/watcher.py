@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -48,21 +48,24 @@ class Watcher:
         self._context = context
         self._has_envelope = output_format == "debezium"
         self._rules = FieldRules(() if self._has_envelope else context.transforms)
+        self._keys: dict[str, set[str]] = {}
 
     def update(self, topic: str, **changes: Any) -> None:
         self.histories[topic] = replace(self.histories[topic], **changes)
 
     async def check_transforms(self, tables: Mapping[Table, Definition]) -> None:
         """Raise Refused if a hidden column was renamed. Report the transforms' fields that no table has."""
-        names = set[str]()
+        names: dict[str, Collection[str]] = {}
         for table, definition in tables.items():
             columns = self._checked_columns(table, definition.attributes)
             old = self.histories.get(table.topic)
             replaced = old.columns if old and old.oid != table.oid else ()
-            renames.check_swap(table.label, replaced, columns, self._rules)
-            names.update(name for each in columns if each.is_sent for name in each.names)
+            renames.check_swap(table.label, replaced, columns, self._rules.of(table.topic))
+            sent = {name for each in columns if each.is_sent for name in each.names}
+            names[table.topic] = ENVELOPE_FIELDS if self._has_envelope else sent
+            self._keys[table.topic] = {each.name for each in definition.key}
         rules = FieldRules(self._context.transforms)
-        if unmatched := rules.unmatched(ENVELOPE_FIELDS if self._has_envelope else names):
+        if unmatched := rules.unmatched_in(names):
             await self._context.notices.post(_TRANSFORMS, "; ".join(unmatched))
         else:
             await self._context.notices.withdraw(_TRANSFORMS)
@@ -92,8 +95,10 @@ class Watcher:
         if any(self._rules.hides(name) for each in old.columns for name in each.names):
             await wait_until_visible(database, {xid})
         columns = self._checked_columns(table, await attributes_of(database, table))
-        renames.check_stream(table.label, columns, names, self._rules)
-        if unknown := set(names).difference(*(each.names for each in columns)):
+        renames.check_stream(table.label, columns, names, self._rules.of(table.topic))
+        unknown = set(names).difference(*(each.names for each in columns))
+        absent = {each.name for each in columns if each.is_sent and set(names).isdisjoint(each.names)}
+        if unknown and any(map(self._publishes(table), unknown | absent)):
             if await is_running(database, xid):
                 return  # The catalog does not show this transaction's columns yet.
             unknown -= {each.name for each in await attributes_of(database, table)}
@@ -127,13 +132,18 @@ class Watcher:
             f"on_removed_partition). To delete them for good, run: {self._command(table)} --delete-uncertain",
         )
 
+    def _publishes(self, table: Table) -> Callable[[str], bool]:
+        """Return a test of whether a column can affect the table's records, as a field or in their keys."""
+        rules, key = self._rules.of(table.topic), self._keys.get(table.topic)
+        return lambda name: key is None or name in key or not rules.is_unlisted(name)
+
     def _command(self, table: Table) -> str:
         return shlex.join(["streamctl", "connect", "recopy", self._context.name, table.label])
 
     def _checked_columns(self, table: Table, present: Sequence[Attribute]) -> tuple[Attribute, ...]:
         old = self.histories.get(table.topic)
         columns = renames.merged(old.columns if old and old.oid == table.oid else (), present)
-        renames.check_catalog(table.label, columns, self._rules)
+        renames.check_catalog(table.label, columns, self._rules.of(table.topic))
         return columns
 
     def _advanced(
@@ -143,7 +153,10 @@ class Watcher:
         if old is None or old.oid != table.oid:
             is_replaced = old is not None or (captured is not None and captured.table.oid != table.oid)
             return replace(history.begin(table, definition, shape, now), is_emptied=is_replaced)
-        causes = [*history.column_changes(old, definition), *history.topic_changes(old.shape, shape)]
+        causes = [
+            *history.column_changes(old, definition, self._publishes(table)),
+            *history.topic_changes(old.shape, shape),
+        ]
         streamed = captured.fingerprint.heaps if captured and captured.fingerprint else ()
         new = history.with_causes(history.with_leaves(old, definition, streamed, now), causes, now)
         if (columns := renames.merged(old.columns, definition.attributes)) != old.columns:

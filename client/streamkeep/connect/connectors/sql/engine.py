@@ -13,6 +13,7 @@ import sqlalchemy as sa
 
 from streamkeep.connect import Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.database import CONNECTION_DEFAULTS, LOGIN_REFUSED
+from streamkeep.connect.errors import TooSlow
 from streamkeep.connect.policy import Policy
 
 # The timeouts keep a writer that has lost its connection from locking its offset row forever.
@@ -24,6 +25,8 @@ _TRANSACTION_SETTINGS = {
 # The SQLSTATEs that a single row can cause: bad data, a constraint, a view's check option, a value too large
 # for an index, and RAISE in a trigger.
 _ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
+# Those of statement_timeout and transaction_timeout.
+_TIMEOUT_SQLSTATES = ("57014", "25P04")
 
 
 def create_engine(text: str, policy: Policy) -> sa.Engine:
@@ -83,7 +86,8 @@ def translated_errors() -> Iterator[None]:
             and LOGIN_REFUSED.search(str(cause))
         ):
             raise Refused(f"cannot log in to the database; check url: {cause}") from error
-        raise Unavailable(f"the database failed: {cause}") from error
+        kind = TooSlow if getattr(cause, "sqlstate", None) in _TIMEOUT_SQLSTATES else Unavailable
+        raise kind(f"the database failed: {cause}") from error
 
 
 @contextmanager

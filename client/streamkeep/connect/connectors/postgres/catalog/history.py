@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -61,19 +61,26 @@ def topic_changes(old: TopicShape, new: TopicShape) -> Iterator[str]:
         )
 
 
-def column_changes(old: History, table: Definition) -> Iterator[str]:
+def column_changes(old: History, table: Definition, is_published: Callable[[str], bool]) -> Iterator[str]:
     """Describe the changes to columns after which existing rows may differ from their records."""
     before = {each.number: each for each in old.columns if not each.is_dropped}
     is_rewritten = bool(_rewritten(old, table))
     unseen = set(range(old.last_number + 1, table.last_number)) - {each.number for each in table.attributes}
     for new in table.attributes:
-        if known := before.pop(new.number, None):
+        known = before.pop(new.number, None)
+        if not (is_published(new.name) or (known and is_published(known.name))):
+            continue
+        if known:
             yield from _changes_of(known, new, is_rewritten=is_rewritten)
         elif new.is_sent and (is_rewritten or any(new.name in each.filled for each in table.leaves)):
             yield f"column {new.name} was added with values"
         elif any(number < new.number for number in unseen):
             yield f"column {new.name} may have been dropped and added again"
-    yield from (f"column {each.name} was dropped" for each in before.values() if each.is_sent)
+    yield from (
+        f"column {each.name} was dropped"
+        for each in before.values()
+        if each.is_sent and is_published(each.name)
+    )
 
 
 def with_leaves(old: History, table: Definition, streamed: Iterable[Heap], now: Moment) -> History:
