@@ -1,4 +1,4 @@
-"""Finds the problems of what runs on a cluster: connectors, mirror links, queues and transactions."""
+"""Finds the problems of what runs on a cluster: applications, connectors, links, queues and transactions."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.connect.control.topics import CONTROL_TOPIC
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
 from streamkeep.mirror.config import STATE_PREFIX
+from streamkeep_common.topics import application_names
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -38,6 +39,8 @@ async def workload_problems(
     a problem too. One that the user is not allowed to make gives a warning instead.
     """
     checks = {"queue": _queues(cluster)}
+    if applications := application_names(topics):
+        checks["application"] = _applications(cluster, applications)
     if CONTROL_TOPIC in topics:
         checks["connector"] = _connectors(cluster)
     if any(each.startswith(STATE_PREFIX) for each in topics):
@@ -63,6 +66,15 @@ async def _checked(
         return [problem(kind, EVERY, f"cannot be checked: {error.message or error}")]
     except TimeoutError:
         return [Problem(kind, EVERY, f"cannot be checked: there was no answer in {seconds_text(timeout_s)}")]
+
+
+async def _applications(cluster: Cluster, names: Sequence[str]) -> list[Problem]:
+    if not find_spec("msgspec"):
+        cluster.warn("The applications were not checked, because the extra 'streams' is not installed.")
+        return []
+    from streamctl.reports.applications import application_notices
+
+    return await application_notices(cluster, names)
 
 
 async def _connectors(cluster: Cluster) -> list[Problem]:
