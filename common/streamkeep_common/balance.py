@@ -8,7 +8,7 @@ first. One that is being moved counts at its target. This module performs no I/O
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from streamkeep_common.limits import SHARD_ID_STEP
@@ -35,6 +35,8 @@ class Broker(Protocol):
     def rack(self) -> str: ...
     @property
     def draining(self) -> bool: ...
+    @property
+    def fenced(self) -> bool: ...
 
 
 def siblings(brokers: Iterable[Broker]) -> dict[int, frozenset[int]]:
@@ -151,7 +153,7 @@ class Balance(NamedTuple):
     leaders: Gap | None
 
 
-def survey(brokers: Iterable[Broker], partitions: Mapping[Replicas, int]) -> Balance:
+def survey(brokers: Collection[Broker], partitions: Mapping[Replicas, int]) -> Balance:
     """Find rack violations and unevenness. `partitions` counts the partitions that have each replica list."""
     racks = Racks(brokers)
     replicas: Counter[int] = Counter()
@@ -170,17 +172,21 @@ def survey(brokers: Iterable[Broker], partitions: Mapping[Replicas, int]) -> Bal
     def can_lead(source: int, destination: int) -> bool:
         return any(each[0] == source for each in held[destination])
 
+    lost = {each.broker_id for each in brokers if each.fenced and not replicas[each.broker_id]}
+    compared = [each for each in racks.members if each not in lost]  # no rebalance would fill the others
     return Balance(
         frozenset(filter(racks.is_violated, partitions)),
-        _gap(racks, replicas, can_move),
-        _gap(racks, leaders, can_lead),
+        _gap(racks, compared, replicas, can_move),
+        _gap(racks, compared, leaders, can_lead),
     )
 
 
-def _gap(racks: Racks, counts: Counter[int], can_narrow: Callable[[int, int], bool]) -> Gap | None:
+def _gap(
+    racks: Racks, brokers: Iterable[int], counts: Counter[int], can_narrow: Callable[[int, int], bool]
+) -> Gap | None:
     """Return a gap that one move can narrow. Only the extremes of each rack are compared."""
     by_rack: dict[str | int, list[int]] = {}
-    ordered = sorted(racks.members, key=counts.__getitem__)
+    ordered = sorted(brokers, key=counts.__getitem__)
     for broker_id, rack in zip(ordered, racks.of(ordered), strict=True):
         by_rack.setdefault(rack, []).append(broker_id)
     idlest = [each[0] for each in by_rack.values()]

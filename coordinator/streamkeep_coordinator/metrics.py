@@ -10,7 +10,7 @@ from streamkeep_coordinator.consensus import Consensus, QuorumControl
 from streamkeep_coordinator.metadata.health import HealthCounter
 from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind
 from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
-from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, MANUAL, SLOW_DISK
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
 from streamkeep_proto.v1.vitals_pb2 import (
     CLOSED_RECORD_PORT,
@@ -23,7 +23,7 @@ from streamkeep_proto.v1.vitals_pb2 import (
 
 COMMIT_BUCKETS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 
-_CAUSES = {BROKEN_LINK: "broken_link", SLOW_DISK: "slow_disk"}
+_CAUSES = {BROKEN_LINK: "broken_link", SLOW_DISK: "slow_disk", MANUAL: "manual"}
 _DOUBTS = {
     DOUBTFUL_LINK: "broken_link",
     DOUBTFUL_DISK: "slow_disk",

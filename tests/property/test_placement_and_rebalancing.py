@@ -16,7 +16,7 @@ from streamkeep_common.limits import MIB
 from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_coordinator.metadata.elections import elect
 from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
-from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
+from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo
 from tests.support.placed_cluster import PlacedCluster
 
 SEEDS = int(os.environ.get("PLACEMENT_SEEDS", "30"))
@@ -172,6 +172,13 @@ def test_groups_are_spread_over_brokers_and_racks_in_whatever_order_they_start(r
     leaders = Counter(each.replicas[0] for each in cluster.image.topic(OFFSETS_TOPIC).partitions)
     assert max(leaders.values()) <= 17
     assert not crowded(cluster)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_no_rebalance_is_advised_for_a_dead_broker_whose_replicas_were_replaced(is_down):
+    brokers = [BrokerInfo(broker_id=each, fenced=is_down and each == 4) for each in (1, 2, 3, 4)]
+    partitions = [PartitionInfo(replicas=each) for each in [(1, 2, 3), (2, 3, 1), (3, 1, 2)] * 10]
+    assert bool(imbalances(brokers, [TopicInfo(name="t", partitions=partitions)])) != is_down
 
 
 def test_the_metrics_and_the_report_show_what_a_rebalance_then_repairs():

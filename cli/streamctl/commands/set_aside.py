@@ -1,4 +1,4 @@
-"""`streamctl broker take-back` and `cluster set-aside`: an operator's say on setting brokers aside."""
+"""`streamctl broker set-aside`, `broker take-back` and `cluster set-aside`: the operator's say."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from streamctl.completion import brokers as complete_broker
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation
 from streamctl.reports.set_aside import mark_fields, mark_text
 from streamctl.selection.partitions import MAX_ID
-from streamctl.text import brokers_text
+from streamctl.text import brokers_text, counted
 from streamctl.ui.output import emit, note
 
 if TYPE_CHECKING:
@@ -18,8 +18,7 @@ if TYPE_CHECKING:
     from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
 
 
-@click.command("take-back")
-@click.argument(
+_brokers_argument = click.argument(
     "numbers",
     type=click.IntRange(1, MAX_ID),
     metavar="ID...",
@@ -27,11 +26,41 @@ if TYPE_CHECKING:
     required=True,
     shell_complete=complete_broker,
 )
+
+
+@click.command("set-aside")
+@_brokers_argument
+@dry_run_option
+@cluster_options
+@pass_invocation
+def set_brokers_aside(invocation: Invocation, /, *, numbers: tuple[int, ...], dry_run: bool) -> None:
+    """Set brokers aside until `broker take-back`: they keep replicating, but others serve the clients.
+
+    Use this for a fault that the servers do not notice, as when only clients cannot reach a broker. The other
+    shards of its machine go too. Most machines must stay in service, and no partition falls below its minimum
+    of in-sync replicas.
+    """
+    from streamctl.connection import ask
+
+    answer = ask(invocation, lambda it: it.admin.alter_set_aside(set_aside=numbers, validate_only=dry_run))
+    if invocation.is_data:
+        emit(invocation, {"set_aside": list(answer.set_aside), "still_led": answer.still_led})
+    brokers, undo = brokers_text(list(answer.set_aside)), " ".join(map(str, numbers))
+    note(f"{'Would set' if dry_run else 'Set'} aside {brokers}, until `streamctl broker take-back {undo}`.")
+    if answer.still_led:
+        note(
+            f"The leadership of {counted(answer.still_led, 'partition')} stays there, because too few other "
+            "replicas exist or are in sync. `streamctl broker drain` moves the replicas themselves."
+        )
+
+
+@click.command("take-back")
+@_brokers_argument
 @dry_run_option
 @cluster_options
 @pass_invocation
 def take_back(invocation: Invocation, /, *, numbers: tuple[int, ...], dry_run: bool) -> None:
-    """Take back brokers that are set aside, without waiting for them to return by themselves.
+    """Take back brokers that were set aside by hand, or that have not returned by themselves yet.
 
     The other shards of their machines return too. A machine that is still sick is set aside again, and until
     then writes may pause.

@@ -46,6 +46,10 @@ def mark_fields(broker: BrokerInfo) -> dict[str, object]:
 
 def mark_text(broker: BrokerInfo) -> str:
     """Say why a broker is set aside, on which machine, and when it returns."""
+    from streamkeep_proto.v1.metadata_pb2 import MANUAL
+
+    if broker.set_aside.cause == MANUAL:
+        return f"{SET_ASIDE} by hand, until `streamctl broker take-back {broker.broker_id}`"
     mark, machine = broker.set_aside, broker.address.rpartition(":")[0]
     hold = seconds_text(mark.hold_ms / 1_000)
     return f"{SET_ASIDE}: {mark.reason}; it returns once its machine, {machine}, has been well for {hold}"

@@ -1266,21 +1266,30 @@ class ClusterAdmin:
         return await self._ask(Target.ACTIVE, methods.DRAIN_BROKER, request)
 
     async def alter_set_aside(
-        self, *, take_back: Iterable[int] = (), enabled: bool | None = None, validate_only: bool = False
+        self,
+        *,
+        set_aside: Iterable[int] = (),
+        take_back: Iterable[int] = (),
+        enabled: bool | None = None,
+        validate_only: bool = False,
     ) -> AlterSetAsideResponse:
-        """Take back brokers that are set aside, or switch setting brokers aside off or on.
+        """Set brokers aside until they are taken back, take brokers back, or switch all of this off or on.
 
-        The other shards of a broker's machine return with it, and a machine that is still sick is set aside
-        again. `enabled=False` takes all brokers back. Raises UnknownBrokerError, or UnsupportedFeatureError
-        below feature level 19.
+        The other shards of a broker's machine go and return with it, and a machine that is still sick is set
+        aside again. `enabled=False` takes all brokers back. Raises UnknownBrokerError, InvalidRequestError
+        unless most machines stay in service, or UnsupportedFeatureError below feature level 19 (22 for
+        `set_aside`).
         """
-        request = AlterSetAsideRequest(take_back=take_back, validate_only=validate_only)
+        request = AlterSetAsideRequest(set_aside=set_aside, take_back=take_back, validate_only=validate_only)
         if enabled is not None:
             request.disabled = not enabled
-        return await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
+        answer = await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
+        if request.set_aside and not answer.set_aside:
+            raise UnsupportedFeatureError("the cluster is too old to set a broker aside by hand: upgrade it")
+        return answer
 
     async def list_doubts(self) -> list[Doubt]:
-        """Return the broken links, slow disks and closed record ports for which no broker is set aside, and
+        """Return the faults of links, disks, names and descriptors for which no broker is set aside, and
         what happens to the replicas of brokers that stay down.
 
         Only the active coordinator knows them, so this fails while it cannot be reached.

@@ -7,11 +7,11 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sized
 
 from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage
-from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
+from streamkeep_proto.v1.metadata_pb2 import MANUAL, SLOW_DISK, SetAside
 
 LATE_S = 1.0
 """A probe's answer is late after this long, beyond what the lag at both ends explains."""
@@ -24,6 +24,16 @@ LEAST_COPIES = 2
 def sets_aside(image: ClusterImage) -> bool:
     """Return whether the cluster's brokers probe each other, and can be set aside."""
     return image.feature_level >= SET_ASIDE_FEATURE_LEVEL and not image.set_aside_disabled
+
+
+def is_minority(some: Sized, machines: Sized) -> bool:
+    """Return whether these are fewer than half of the machines. No more may be set aside."""
+    return 2 * len(some) < len(machines)
+
+
+def is_manual(mark: SetAside | None) -> bool:
+    """Return whether an operator has set the broker aside, which no verdict overrules."""
+    return mark is not None and mark.cause == MANUAL
 
 
 def yields_leadership(
@@ -57,7 +67,7 @@ def is_spared(
     ]
     if len(others) < max(required, LEAST_COPIES) or _completes_move(brokers, partition, broker_id, in_sync):
         return False
-    return mark.cause != SLOW_DISK or not _is_only_copy_elsewhere(broker, others)
+    return mark.cause not in (SLOW_DISK, MANUAL) or not _is_only_copy_elsewhere(broker, others)
 
 
 def _is_aside(brokers: Mapping[int, BrokerImage], broker_id: int) -> bool:

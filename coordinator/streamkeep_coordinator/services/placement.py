@@ -93,8 +93,14 @@ class PlacementService:
         return await answer(self._controller, elect, ElectLeadersResponse)
 
     async def alter_set_aside(self, request: AlterSetAsideRequest, _info: CallInfo) -> AlterSetAsideResponse:
-        command = partial(alter_set_aside, request=request)
-        response = await answer(self._controller, command, AlterSetAsideResponse)
+        try:
+            leaving = self._active_tasks.session_manager().leaving
+            alter = partial(
+                alter_set_aside, request=request, now_ms=self._controller.now_ms(), leaving=leaving
+            )
+            response = (await self._controller.execute(alter, is_long=bool(request.set_aside))).answer
+        except StreamkeepError as error:
+            return AlterSetAsideResponse(error=to_proto(error))
         if (response.taken_back or response.disabled) and not request.validate_only:
             self._active_tasks.judge_afresh()
         return response

@@ -2,7 +2,7 @@
 
 A machine is set aside only by contrast: a minority of the machines must explain all the trouble that is
 reported. Trouble that most share, or missing evidence, therefore changes nothing. The shards of one machine
-share its verdict.
+share its verdict. A machine that an operator has set aside stays so, and counts towards the minority.
 
 All times are in seconds of running time. This module performs no I/O.
 """
@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from streamkeep_common.image.set_aside import is_manual, is_minority
 from streamkeep_coordinator.triage.evidence import COORDINATOR, Evidence, Findings, Link, Machine, Patients
 from streamkeep_coordinator.triage.wording import describe_disk, describe_links, doubts
 from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK, SetAside
@@ -68,27 +69,36 @@ class Triage:
             found = found._replace(doubtful=others)
         suspects = _suspects(patients, found)
         is_clear = is_minority(suspects, machines)
+        manual = {each.machine for each in patients.values() if is_manual(each.mark)}
         accused = _accuse(patients, found, suspects, machines) if is_clear else {}
+        accused = _fit_beside(manual, accused, machines)
         assert not accused or is_minority(accused, machines), "only a minority is accused"
         unwell = {patients[each].machine for each in found.ailing}.union(
             suspects, *(() if is_clear else (_ends(patients, link) for link in found.doubtful))
         )
         self._well_since = {each: self._well_since.get(each, now) for each in machines - unwell}
-        changes = self._changes(patients, accused, machines, now)
+        changes = self._changes(patients, accused, manual, machines, now)
         return Verdicts(changes, unexplained, should_resign)
 
     def _changes(
-        self, patients: Patients, accused: dict[Machine, SetAside], machines: set[Machine], now: float
+        self,
+        patients: Patients,
+        accused: dict[Machine, SetAside],
+        manual: set[Machine],
+        machines: set[Machine],
+        now: float,
     ) -> dict[int, SetAside | None]:
         aside = {each.machine: each.mark for each in patients.values() if each.mark is not None}
         back = {
             machine
             for machine, mark in aside.items()
-            if machine not in accused and now - self._well_since.get(machine, math.inf) >= mark.hold_ms / 1000
+            if machine not in accused
+            and machine not in manual
+            and now - self._well_since.get(machine, math.inf) >= mark.hold_ms / 1000
         }
         if accused and not is_minority((aside.keys() - back) | accused.keys(), machines):
-            back = aside.keys() - accused.keys()  # make room for the better explanation
-        assert back.isdisjoint(accused), "a machine does not return while it is accused"
+            back = aside.keys() - accused.keys() - manual  # make room for the better explanation
+        assert back.isdisjoint([*accused, *manual]), "no machine returns against a verdict or an operator"
         assert not accused or is_minority((aside.keys() - back) | accused.keys(), machines), (
             "a verdict leaves most machines in service"
         )
@@ -111,11 +121,6 @@ class Triage:
         return min(2 * held_s, MAX_HOLD_S) if now - returned_at < RELAPSE_S else HOLD_S
 
 
-def is_minority(some: Collection[Machine], machines: Collection[Machine]) -> bool:
-    """Return whether these are fewer than half of the machines."""
-    return 2 * len(some) < len(machines)
-
-
 def _is_silent(report: LinkVitals) -> bool:
     """Return whether more fails than connecting. If not, sessions that were ended could not be reopened."""
     return report.failure in (LINK_SILENT, LINK_FAILURE_UNSPECIFIED) and not report.old_connection_works
@@ -125,6 +130,17 @@ def _implicate_coordinator(patients: Patients, links: Iterable[Link], machines: 
     """Return whether these links lead to the coordinator from several machines, and from at least half."""
     sources = {patients[each.source].machine for each in links if each.target == COORDINATOR}
     return len(sources) > 1 and not is_minority(sources, machines)
+
+
+def _fit_beside(
+    manual: set[Machine], accused: dict[Machine, SetAside], machines: set[Machine]
+) -> dict[Machine, SetAside]:
+    """Return the first verdicts that still make a minority with the machines that are set aside by hand."""
+    fitting: dict[Machine, SetAside] = {}
+    for machine, mark in accused.items():
+        if machine not in manual and is_minority({*manual, *fitting, machine}, machines):
+            fitting[machine] = mark
+    return fitting
 
 
 def _is_news(verdict: SetAside, mark: SetAside | None) -> bool:

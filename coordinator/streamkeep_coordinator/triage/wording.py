@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from streamkeep_common.image.set_aside import is_manual
 from streamkeep_coordinator.triage.evidence import COORDINATOR, Findings, Link, Patients
 from streamkeep_proto.v1.vitals_pb2 import (
     CALL_ROUTE,
@@ -78,7 +79,7 @@ def describe_disk(broker_id: int, disk: DiskVitals) -> str:
 
 def doubts(patients: Patients, found: Findings) -> list[Doubt]:
     """Return the trouble that no broker's mark explains."""
-    aside = {key for key, each in patients.items() if each.mark is not None}
+    aside = {key for key, each in patients.items() if each.mark is not None and not is_manual(each.mark)}
     result = []
     if links := [each for each in found.broken if aside.isdisjoint((each.source, each.target))]:
         ends = {end for each in links for end in (each.source, each.target)} - {COORDINATOR}

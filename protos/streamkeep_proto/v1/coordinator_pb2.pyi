@@ -2467,6 +2467,7 @@ class AlterSetAsideRequest(_message.Message):
     DISABLED_FIELD_NUMBER: _builtins.int
     TAKE_BACK_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_FIELD_NUMBER: _builtins.int
     disabled: _builtins.bool
     """True switches probes and verdicts off, and takes all brokers back. False switches them on. Absent = no change."""
     validate_only: _builtins.bool
@@ -2475,16 +2476,21 @@ class AlterSetAsideRequest(_message.Message):
     def take_back(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Brokers to take back now, with the other shards of their machines. One that is still sick is set aside again."""
 
+    @_builtins.property
+    def set_aside(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Brokers to set aside until they are taken back, with the other shards of their machines. From feature level 22 on."""
+
     def __init__(
         self,
         *,
         disabled: _builtins.bool | None = ...,
         take_back: _abc.Iterable[_builtins.int] | None = ...,
         validate_only: _builtins.bool = ...,
+        set_aside: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_disabled", b"_disabled", "disabled", b"disabled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disabled", b"_disabled", "disabled", b"disabled", "take_back", b"take_back", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disabled", b"_disabled", "disabled", b"disabled", "set_aside", b"set_aside", "take_back", b"take_back", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__disabled: _TypeAlias = _typing.Literal["disabled"]  # noqa: Y015
     _WhichOneofArgType__disabled: _TypeAlias = _typing.Literal["_disabled", b"_disabled"]  # noqa: Y015
@@ -2501,8 +2507,12 @@ class AlterSetAsideResponse(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     DISABLED_FIELD_NUMBER: _builtins.int
     TAKEN_BACK_FIELD_NUMBER: _builtins.int
+    SET_ASIDE_FIELD_NUMBER: _builtins.int
+    STILL_LED_FIELD_NUMBER: _builtins.int
     disabled: _builtins.bool
     """Whether setting brokers aside is now switched off."""
+    still_led: _builtins.int
+    """The number of partitions that those still lead, because too few other replicas exist or are in sync."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """Absent on success."""
@@ -2511,16 +2521,22 @@ class AlterSetAsideResponse(_message.Message):
     def taken_back(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The brokers that were set aside and no longer are, sorted."""
 
+    @_builtins.property
+    def set_aside(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The request's brokers to set aside, and their machines' other shards, sorted. An older coordinator sets none aside."""
+
     def __init__(
         self,
         *,
         error: _errors_pb2.Error | None = ...,
         disabled: _builtins.bool = ...,
         taken_back: _abc.Iterable[_builtins.int] | None = ...,
+        set_aside: _abc.Iterable[_builtins.int] | None = ...,
+        still_led: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disabled", b"disabled", "error", b"error", "taken_back", b"taken_back"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disabled", b"disabled", "error", b"error", "set_aside", b"set_aside", "still_led", b"still_led", "taken_back", b"taken_back"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -381,7 +381,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AlterSetAside(self, request, context):
-        """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on.
+        """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

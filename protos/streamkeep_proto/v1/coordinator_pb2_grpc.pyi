@@ -115,7 +115,7 @@ class AdminServiceStub:
     RemoveBroker: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]
     """Unregisters a broker that is fenced and has no replicas."""
     AlterSetAside: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]
-    """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
+    """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
     FindGroupHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]
@@ -171,7 +171,7 @@ class AdminServiceAsyncStub(AdminServiceStub):
     RemoveBroker: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]  # type: ignore[assignment]
     """Unregisters a broker that is fenced and has no replicas."""
     AlterSetAside: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]  # type: ignore[assignment]
-    """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
+    """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
     FindGroupHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]  # type: ignore[assignment]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]  # type: ignore[assignment]
@@ -320,7 +320,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _coordinator_pb2.AlterSetAsideRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterSetAsideResponse, _abc.Awaitable[_coordinator_pb2.AlterSetAsideResponse]]:
-        """Takes back brokers that are set aside, or switches setting them aside off or on. From feature level 19 on."""
+        """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
 
     @_abc_1.abstractmethod
     def FindGroupHosts(

@@ -35,6 +35,8 @@ class _SetAsideCauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SetAsid
     """Its machine does not reach another server, or is not reached."""
     SLOW_DISK: _SetAsideCause.ValueType  # 2
     """A disk of its machine has become far slower than those of the others."""
+    MANUAL: _SetAsideCause.ValueType  # 3
+    """An operator has asked for it, and only an operator takes it back. From feature level 22 on."""
 
 class SetAsideCause(_SetAsideCause, metaclass=_SetAsideCauseEnumTypeWrapper):
     """Why a broker is set aside."""
@@ -45,6 +47,8 @@ BROKEN_LINK: SetAsideCause.ValueType  # 1
 """Its machine does not reach another server, or is not reached."""
 SLOW_DISK: SetAsideCause.ValueType  # 2
 """A disk of its machine has become far slower than those of the others."""
+MANUAL: SetAsideCause.ValueType  # 3
+"""An operator has asked for it, and only an operator takes it back. From feature level 22 on."""
 Global___SetAsideCause: _TypeAlias = SetAsideCause  # noqa: Y015
 
 class _TopicState:
@@ -683,7 +687,7 @@ class SetAside(_message.Message):
     since_ms: _builtins.int
     """The time of the verdict, in ms since 1970-01-01 UTC."""
     hold_ms: _builtins.int
-    """How long the machine must be well before it returns."""
+    """How long the machine must be well before it returns; 0 if the cause is MANUAL."""
     @_builtins.property
     def stands_in_for(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Brokers that are about to stop. This one rejoins the ISRs that would be too small without them."""

@@ -220,6 +220,7 @@ ASKING = {
     "broker drain": "1",
     "broker list": "",
     "broker log-dirs": "",
+    "broker set-aside": "1",
     "broker take-back": "1",
     "broker undrain": "1",
 }

@@ -12,10 +12,15 @@ from streamctl.errors import CommandError
 from streamctl.reports.health import check_health
 from streamctl.reports.problems import Notice, faults, passing
 from streamkeep import Producer
-from streamkeep.errors import NotEnoughReplicasError, UnknownBrokerError
+from streamkeep.errors import (
+    InvalidRequestError,
+    NotEnoughReplicasError,
+    UnknownBrokerError,
+    UnsupportedFeatureError,
+)
 from tests.simulator.seed_run import until
-from tests.simulator.sickness import SICKNESSES
-from tests.simulator.ward import TOPIC, run_ward
+from tests.simulator.sickness import PROMISED_S, SICKNESSES
+from tests.simulator.ward import PAUSE_S, TOPIC, run_ward
 
 
 def operator(ward, warnings=None):
@@ -147,3 +152,58 @@ def test_plans_avoid_the_broker_and_a_move_to_it_says_what_it_awaits():
             await until_moved(operator(ward), [("crowded", 0)], stall_timeout_s=10)
 
     run_ward(story)
+
+
+def test_a_broker_that_only_clients_cannot_reach_is_set_aside_by_hand_until_it_is_taken_back():
+    async def story(ward):
+        await ward.use("writes", "group", "queue", "transactions", hosts_on=2)
+        ward.fabric.cut_both("client", "broker-2")
+        began = ward.now()
+        await asyncio.sleep(PAUSE_S + 1)
+        assert ward.pauses(began) and not ward.aside
+        answer, began = await ward.admin.alter_set_aside(set_aside=[2]), ward.now()
+        assert (answer.set_aside, answer.still_led) == ([2], 0)
+        await asyncio.sleep(PROMISED_S + 1)
+        assert max(ward.pauses(began).values()) < PROMISED_S
+        ward.fabric.heal()
+        ward.coordinators[await ward.active()].kill()
+        await ward.stop_broker(2)
+        await ward.start_broker(2)
+        await asyncio.sleep(2)
+        problems = [each.problem for each in await check_health(operator(ward))]
+        assert "set aside by hand, until `streamctl broker take-back 2`" in problems
+        await ward.admin.alter_set_aside(take_back=[2])
+        await until(ward.is_in_sync, 10, "it rejoins")
+
+    run_ward(story)
+
+
+def test_setting_aside_by_hand_keeps_the_rules_of_a_verdict(monkeypatch):
+    async def story(ward):
+        alter = ward.admin.alter_set_aside
+
+        async def refused(error, text, **request):
+            before = ward.aside
+            with pytest.raises(error, match=text):
+                await alter(**request)
+            assert ward.aside == before
+
+        await ward.use()
+        await ward.admin.create_topic("single", partitions=6, replication_factor=1)
+        await refused(UnsupportedFeatureError, "feature level 22", set_aside=[1])
+        await ward.admin.upgrade_features()
+        await refused(UnknownBrokerError, "no broker 9", set_aside=[1, 9])
+        await refused(InvalidRequestError, "switched off", set_aside=[1], enabled=False)
+        await refused(InvalidRequestError, "both", set_aside=[1], take_back=[1001])
+        planned = await alter(set_aside=[1], validate_only=True)
+        assert (planned.set_aside, planned.still_led) == ([1, 1001], 2) and not ward.aside
+        assert await alter(set_aside=[1]) == await alter(set_aside=[1001]) == planned
+        await refused(InvalidRequestError, "1 in service and 2 aside", set_aside=[2])
+        for number in (2, 1002):
+            await ward.stop_broker(number)
+            assert all(len(each.isr) == 2 for each in ward.partitions()), "it stands in"
+        await alter(take_back=[1])
+        await refused(InvalidRequestError, "1 in service and 1 aside", set_aside=[1])
+
+    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 21)
+    run_ward(story, shards=2, coordinators=1)

@@ -44,6 +44,11 @@ class FlushTimes:
         self._waits: deque[_Wait] = deque(maxlen=round(STUTTER_WITHIN_S / WAIT_S))
         self._spell = 0
 
+    @property
+    def longest_s(self) -> float:
+        """The longest of the last few flushes that have ended, however long ago."""
+        return max((took_s for _, took_s in self._flushes), default=0.0)
+
     def add(self, took_s: float, now_s: float) -> None:
         """Record a flush that has just ended."""
         if took_s < WAIT_S:

@@ -16,7 +16,7 @@ import click
 from streamctl.commands.server import broker_drain, broker_show
 from streamctl.commands.server.coordinator_data import log, recover
 from streamctl.commands.server.rebuilding import inventory, rebuild
-from streamctl.commands.set_aside import take_back
+from streamctl.commands.set_aside import set_brokers_aside, take_back
 from streamctl.errors import CommandError
 from streamctl.ui.command_groups import NounGroup
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, Setting, SettingsTable
@@ -104,5 +104,5 @@ coordinator.add_command(rebuild)
 broker.add_command(inventory)
 coordinator.add_command(_run_command("streamkeep_coordinator", COORDINATOR_SETTINGS))
 broker.add_command(_run_command("streamkeep_broker", BROKER_SETTINGS))
-for _command in (*broker_show.COMMANDS, *broker_drain.COMMANDS, take_back):
+for _command in (*broker_show.COMMANDS, *broker_drain.COMMANDS, set_brokers_aside, take_back):
     broker.add_command(_command)

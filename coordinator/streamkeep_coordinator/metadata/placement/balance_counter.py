@@ -52,5 +52,5 @@ def _placement(topic: TopicImage | None) -> list[Replicas]:
     return [] if topic is None else [each.target_replicas for each in topic.partitions]
 
 
-def _racks(image: ClusterImage) -> list[tuple[int, str, bool]]:
-    return [(each.broker_id, each.rack, each.draining) for each in image.brokers.values()]
+def _racks(image: ClusterImage) -> list[tuple[int, str, bool, bool]]:
+    return [(each.broker_id, each.rack, each.draining, each.fenced) for each in image.brokers.values()]

@@ -28,3 +28,15 @@ async def test_a_shutdown_that_makes_progress_is_not_cut_off(sim: Simulation) ->
 @simulated
 async def test_a_shutdown_does_not_wait_for_a_hung_disk(sim: Simulation) -> None:
     assert not await stop_with_slow_disk(sim, logs=2, delay_s=1000)
+
+
+@simulated
+async def test_a_shutdown_waits_for_a_disk_that_is_known_to_be_slow(sim: Simulation) -> None:
+    host = Host(sim)
+    manager = await host.start()
+    log = create(manager, 0)
+    host.machine.workers.delay_s = (1.2 * STOP_TIMEOUT_S, 1.2 * STOP_TIMEOUT_S)
+    await acknowledge(manager, log, b"flushed slowly")
+    await manager.stop()
+    host.die()
+    assert (await host.start()).clean_start
