@@ -50,6 +50,12 @@ class LoopProducer(Producer[bytes, bytes]):
     def now_ms(self) -> int:
         return self._clock.now_ms()
 
+    def count_failed(self, records: int, size_bytes: int) -> None:
+        """Count records whose deliveries have failed before they were in a batch."""
+        if self._sender is not None:
+            self._sender.counts.records_failed += records
+            self._sender.counts.bytes_failed += size_bytes
+
 
 class Pump:
     """Passes the records that threads add to `staging` on to the asyncio producer. It runs on the event loop
@@ -199,6 +205,7 @@ class Pump:
             try:
                 await staged.give(self.producer)
                 if staged.strays:
+                    self.producer.count_failed(len(staged.strays), staged.stray_bytes)
                     self._report_failure(staged, len(staged.strays), staged.strays[0])
                     self.staging.partitions.pop(staged.topic, None)
             except StreamkeepError as error:
@@ -212,6 +219,7 @@ class Pump:
         the deliveries.
         """
         if staged.count:
+            self.producer.count_failed(staged.count, staged.size_bytes())
             self._report_failure(staged, staged.count, error)
         staged.refuse(error)
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple, TypeAlias
 
 from streamkeep.blocking.portal import PORTAL
-from streamkeep.producer.arguments import HeadersArgument
+from streamkeep.producer.arguments import HeadersArgument, header_pairs, record_size
 from streamkeep.producer.delivery import Deliveries, Delivery, Receipt, RecordMetadata, delivery_of
 from streamkeep.producer.interceptors import Passage
 from streamkeep.producer.producer import Producer
@@ -34,7 +34,17 @@ class StagedRecords:
     it.
     """
 
-    __slots__ = ("_wanted", "deliveries", "error", "passages", "process", "strays", "taken", "topic")
+    __slots__ = (
+        "_wanted",
+        "deliveries",
+        "error",
+        "passages",
+        "process",
+        "stray_bytes",
+        "strays",
+        "taken",
+        "topic",
+    )
 
     def __init__(self, topic: str, wanted: asyncio.Event) -> None:
         self.topic = topic
@@ -47,6 +57,7 @@ class StagedRecords:
         self.error: StreamkeepError | None = None
         self.strays: list[StreamkeepError] = []
         """The errors of individual records whose partitions no longer exist."""
+        self.stray_bytes = 0
         self.taken = asyncio.Event()
         """Set once the producer has accepted or rejected the records."""
         self._wanted = wanted
@@ -56,6 +67,10 @@ class StagedRecords:
         """Return the number of records whose `send` has returned but that the asyncio producer has not taken
         yet.
         """
+        return 0
+
+    def size_bytes(self) -> int:
+        """Return the size of the records in `count`."""
         return 0
 
     async def give(self, producer: Producer) -> None:
@@ -134,6 +149,9 @@ class StagedValues(StagedRecords):
     def count(self) -> int:
         return len(self.values)
 
+    def size_bytes(self) -> int:
+        return sum(record_size(each, None, None) for each in self.values)
+
     async def _give(self, producer: Producer) -> Sequence[Delivery]:
         deliveries = await producer.send_many(self.topic, self.values)
         self.values = []
@@ -152,6 +170,9 @@ class StagedRows(StagedRecords):
     @property
     def count(self) -> int:
         return len(self.rows)
+
+    def size_bytes(self) -> int:
+        return sum(map(_row_size, self.rows))
 
     async def _give(self, producer: Producer) -> Sequence[Delivery]:
         deliveries = await self._give_rows(producer, self.rows)
@@ -189,9 +210,15 @@ class StagedRows(StagedRecords):
             )
         except UnknownPartitionError as error:  # fail only this record: others were already sent
             self.strays.append(error)
+            self.stray_bytes += _row_size(row)
             receipt = Receipt(self.topic, partition or 0, timestamp_ms or 0)
             receipt.fail(0, 1, error)
             return delivery_of(receipt, 0)
+
+
+def _row_size(row: Row) -> int:
+    value, key, headers, _, _ = row
+    return record_size(value, key, header_pairs(headers or ()))
 
 
 class Columns(NamedTuple):

@@ -193,6 +193,23 @@ def test_what_is_counted_is_told(cluster: Cluster) -> None:
         assert producer.metrics().records_acknowledged == 2
 
 
+@pytest.mark.parametrize("fields", [{}, {"key": b"k", "headers": {"h": "v"}}])
+def test_every_failed_delivery_is_counted_after_a_flush(cluster: Cluster, fields) -> None:
+    from streamkeep.blocking import Admin
+
+    topic, deliveries = cluster.topic(), []
+    with Client(cluster.bootstrap) as client, Admin(client) as admin, Producer(client) as producer:
+        producer.send(topic, b"v", **fields).result()
+        admin.delete_topic(topic)
+        with pytest.raises(UnknownTopicError):
+            while True:
+                deliveries.append(producer.send(topic, b"v", **fields))
+                producer.flush()
+        failed, metrics = sum(each.exception() is not None for each in deliveries), producer.metrics()
+    assert metrics.records_failed == failed > 0
+    assert metrics.bytes_failed == failed * metrics.bytes_acknowledged / metrics.records_acknowledged
+
+
 def test_a_deleted_topic_fails_what_is_on_its_way_and_is_refused_then(cluster: Cluster) -> None:
     from streamkeep.blocking import Admin
 
