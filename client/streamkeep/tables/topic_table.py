@@ -26,6 +26,7 @@ from streamkeep.tables.decoding import STORED_KEY, TOMBSTONE, Decoder, OnError, 
 from streamkeep.tables.formats import Formats, Types
 from streamkeep.tables.notices import Notice, OnNotice, withheld_notice
 from streamkeep.tables.scanning import SAMPLE_RECORDS, HeldRecords, RangeReader, Ranges, ScanStats
+from streamkeep.tables.split_keys import SplitKeys
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import UnknownPartitionError, UnknownTopicError
@@ -169,7 +170,7 @@ class TopicTable:
         records by their conditions on `_partition`, `_offset` and `_timestamp`. `latest` overrides the
         table's own option for this view."""
         is_latest = self._is_latest if latest is None else latest
-        scan = partial(self._scan, reads_on=is_latest and self._may_lose_values)
+        scan = partial(self._scan, is_latest=is_latest)
         _create_view(connection, name, self.schema, scan, is_latest=is_latest)
 
     def _describe(
@@ -218,9 +219,11 @@ class TopicTable:
                 narrow = _filled(new_sample(), held.batches)
                 if short == self._ranges or narrow.is_conclusive():
                     self._held, self._unread_held = held, fetched
+                    self._split_keys = SplitKeys(held.batches)
                     return narrow
         batches = self._reader.sample(client, self._ranges)
         self._stats.records_sampled += sum(map(len, batches))
+        self._split_keys = SplitKeys(batches)
         return _filled(new_sample(), batches)
 
     def _whole(self) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
@@ -243,9 +246,7 @@ class TopicTable:
 
         def scan(wanted: pa.Schema, predicate: Predicate | None) -> Iterator[pa.RecordBatch]:
             own = pa.schema(self.schema.field(it.name) if it.name in types else it for it in wanted)
-            with closing(
-                self._scan(own, predicate, is_whole=is_whole, reads_on=self._may_lose_values)
-            ) as read:
+            with closing(self._scan(own, predicate, is_whole=is_whole, is_latest=True)) as read:
                 yield from (batch.cast(wanted) for batch in read)
 
         types = {name: without_durations(field.type) for name, field in fields_of(self).items()}
@@ -269,19 +270,20 @@ class TopicTable:
         predicate: Predicate | None,
         *,
         is_whole: bool | None = None,
-        reads_on: bool = False,
+        is_latest: bool = False,
     ) -> Generator[pa.RecordBatch, None, None]:
         """Yield the records that may match `predicate`, as Arrow batches with the columns in `schema`.
 
-        The scan normally stops at the end offsets from when this `TopicTable` was created. With `reads_on`,
-        it continues to the current end offsets. A search for each key's latest value needs that: compaction
-        may have removed a key's record in favor of a newer one, and the key would otherwise be missing.
+        The scan normally stops at the end offsets from when this `TopicTable` was created. A search for
+        each key's latest value (`is_latest`) continues to the current end offsets if compaction may have
+        removed a key's record in favor of a newer one, because the key would otherwise be missing.
 
         `is_whole` says whether the reader expects whole records. By default, the columns decide that.
         """
         is_whole = _are_whole_records(self._columns, schema) if is_whole is None else is_whole
         decoder = Decoder(self._columns, schema, self._on_error, is_whole=is_whole)
         self._unreported.add(decoder)
+        reads_on = is_latest and self._may_lose_values
         try:
             with self._connect() as client:
                 self._check_same_topic(client)
@@ -289,7 +291,7 @@ class TopicTable:
                 self._count(offsets_skipped=_size(self._ranges) - _size(ranges))
                 self._warn_of_text(predicate)
                 self._warn_of_transactions(ranges, {} if reads_on else self._withheld)
-                yield from self._decode(client, ranges, decoder)
+                yield from self._decode(client, ranges, decoder, checks_keys=is_latest)
                 if reads_on:
                     now, withheld = _committed_ranges(client, list(self._ranges), None, None)
                     self._warn_of_transactions(_pruned(client, now, predicate), withheld)
@@ -325,7 +327,9 @@ class TopicTable:
         else:
             self._on_notice(notice)
 
-    def _decode(self, client: Client, ranges: Ranges, decoder: Decoder) -> Iterator[pa.RecordBatch]:
+    def _decode(
+        self, client: Client, ranges: Ranges, decoder: Decoder, *, checks_keys: bool = False
+    ) -> Iterator[pa.RecordBatch]:
         self._count(offsets_planned=_size(ranges))
         if self._held is not None and self._held.covers(ranges):
             arrivals = self._held.read(ranges)
@@ -337,6 +341,9 @@ class TopicTable:
             arrivals = self._reader.read(client, ranges)
         with closing(arrivals):
             for batches in arrivals:
+                if checks_keys and (notice := self._split_keys.notice(batches)):
+                    self._notify(notice)
+                    checks_keys = False
                 nulled = decoder.records_nulled
                 rows = decoder.decode(batches)
                 self._count(records_read=len(rows), records_nulled=decoder.records_nulled - nulled)
@@ -406,7 +413,7 @@ def with_hints(table: TopicTable, names: Collection[str], *, may_be_narrow: bool
     if may_be_narrow and table._held is not None:
         probe._ranges = table._held.ranges
     schema = pa.schema(map(probe.schema.field, names))
-    values = probe._scan(schema, None, is_whole=False, reads_on=table._is_latest and table._may_lose_values)
+    values = probe._scan(schema, None, is_whole=False, is_latest=table._is_latest)
     variant._columns, variant._failure = table._columns.with_hints(names, values), None
     table._count(records_sampled=probe.stats.records_read)
     for name in names:
