@@ -223,7 +223,7 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
     from streamctl.connection import connected
     from streamctl.ui.input import size_of
     from streamctl.ui.progress import bytes_bar
-    from streamkeep import Producer
+    from streamkeep.producer.producer import RelayProducer
     from streamkeep_common.seams.real.clock import RealClock
 
     async with connected(invocation) as cluster:
@@ -238,7 +238,9 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
         if sending.topic is not None:
             destination.check(len((await find(sending.topic)).partitions))
         timeout_ms = round(invocation.stall_timeout_s * 1_000)
-        producer = Producer(cluster.client, compression=sending.compression, delivery_timeout_ms=timeout_ms)
+        producer = RelayProducer(
+            cluster.client, compression=sending.compression, delivery_timeout_ms=timeout_ms
+        )
         await producer.start()
         if os.isatty(descriptor):
             note(sending.typing_hint)

@@ -22,12 +22,12 @@ IN_SECONDS = range(10**9, 10**10)
 
 
 def retention_ms(topic: TopicInfo) -> int:
-    """Return the topic's `retention_ms`, or UNLIMITED if the topic uses log append time.
+    """Return the topic's `retention_ms`, or UNLIMITED if it uses log append time or waits for readers.
 
     With log append time, an old timestamp from the producer cannot make a record expire.
     """
     settings = {setting.name: setting.value for setting in topic.settings}
-    if settings.get("timestamp_type") == "append":
+    if settings.get("timestamp_type") == "append" or settings.get("retain_for"):
         return UNLIMITED
     return int(settings.get("retention_ms", UNLIMITED))
 

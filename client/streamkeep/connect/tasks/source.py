@@ -25,7 +25,7 @@ from streamkeep.connect.tasks.field_watch import FieldWatch, HasColumns
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import Runtime, stop_tasks
 from streamkeep.connect.tasks.source_output import SourceOutput
-from streamkeep.producer.producer import Producer, Transaction
+from streamkeep.producer.producer import Producer, RelayProducer, Transaction
 from streamkeep_common.errors import ProducerFencedError, TransactionAbortedError
 from streamkeep_common.limits import MIB
 
@@ -43,7 +43,7 @@ async def read_part(
 ) -> None:
     """Make one attempt at reading a part of a source into its topics. `read_slot` limits how many parts are
     read at a time, and is held while the source reads."""
-    producer = Producer(
+    producer = RelayProducer(
         runtime.client,
         transactional_id=runtime.offsets.transactional_id(part),
         transaction_timeout_ms=round(runtime.definition.transaction_timeout_s * 1_000),

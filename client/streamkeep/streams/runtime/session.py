@@ -13,7 +13,7 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import UNKNOWN_OFFSET, Deliveries
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, RelayProducer
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import STATEFUL, Role
@@ -75,13 +75,13 @@ class Session:
         for step in steps:
             if step.role is Role.SOURCE:
                 self.member.schemas.add(step.key.serializer, step.value.serializer, topic=step.topic)
-        self._plain = Producer(client)
+        self._plain = RelayProducer(client)
         self._transactional: Producer | None = None
         is_stateful = any(step.role in STATEFUL for step in steps)
         self._marks = StateMarks(client, deployment.added) if is_stateful else None
         if options.guarantee == "exactly_once" or is_stateful:
             # The group fences a process that has lost its tasks, so the id need not outlive the session.
-            self._transactional = Producer(
+            self._transactional = RelayProducer(
                 client, transactional_id=f"{options.name}-{client.rng.randbytes(8).hex()}"
             )
         self._directory = directory
