@@ -10,7 +10,7 @@ from streamkeep_django.worker import TaskHandler
 class BillingTest(TestCase):
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster())
-        self.cluster.create_topic("tasks.default")
+        self.cluster.create_topic("tasks.default", settings={"retain_for": "tasks.default"})
         backend = settings.TASKS["default"] | {"OPTIONS": {"bootstrap": self.cluster.bootstrap}}
         self.enterContext(self.settings(TASKS={"default": backend}))
 
