@@ -77,6 +77,7 @@ def list_group(group: Group) -> GroupListing:
     """Return the group's entry for ListGroups."""
     return GroupListing(
         group=group.name,
+        empty_since_ms=group.record.empty_since_ms,
         state=state_of(group),
         protocol_type=group.record.protocol_type,
         members=group.member_count,

@@ -13,6 +13,7 @@ from streamkeep_broker.groups.describe import classic_partitions
 from streamkeep_broker.groups.group import Group, Partition
 from streamkeep_broker.groups.offsets import read_topics
 from streamkeep_broker.groups.topics import Topics
+from streamkeep_common.image import ClusterImage
 
 RANK_STEP_S = 60
 
@@ -38,6 +39,23 @@ class GroupPositions(NamedTuple):
             offsets.update(dict.fromkeys(classic_partitions(group, classic, topics), 0))
         offsets.update((partition, committed.offset) for partition, committed in group.offsets.items())
         return cls(group.name, group.member_count, offsets)
+
+    def partitions(self, image: ClusterImage) -> Iterator[Partition]:
+        """Yield all partitions of the group's topics. One may have been empty when the group stopped."""
+        for topic_id in dict.fromkeys(topic_id for topic_id, _ in self.offsets):
+            if topic := image.topics.get(topic_id):
+                yield from ((topic_id, number) for number in range(len(topic.partitions)))
+
+    def unread(
+        self, image: ClusterImage, ranges: Mapping[Partition, OffsetRange]
+    ) -> dict[bytes, dict[Partition, int]]:
+        """Return the first unread offset of each partition that has one, by topic id."""
+        topics: dict[bytes, dict[Partition, int]] = {}
+        for partition in self.partitions(image):
+            offset = self.offsets.get(partition, 0)
+            if (held := ranges.get(partition)) and (position := max(held.start, offset)) < held.end:
+                topics.setdefault(partition[0], {})[partition] = position
+        return topics
 
 
 class GroupUse(NamedTuple):

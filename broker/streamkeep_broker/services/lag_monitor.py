@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from streamkeep_broker.groups.group import GroupKind, Partition
 from streamkeep_broker.groups.host import GROUPS_AT_ONCE, GroupHost
@@ -13,14 +14,30 @@ from streamkeep_broker.groups.queues.describe import unfinished_counts
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.shares.calls import count_members
 from streamkeep_broker.hosting.peers import Peers
+from streamkeep_broker.services.retention_monitor import RetentionMonitor
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
-from streamkeep_proto.v1.broker_pb2 import EARLIEST, LATEST, ListOffsetsPartition, ListOffsetsRequest
+from streamkeep_common.tasks import run_together
+from streamkeep_proto.v1.broker_pb2 import (
+    BY_TIMESTAMP,
+    EARLIEST,
+    LATEST,
+    ListedOffset,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    OffsetPosition,
+)
 
 INTERVAL_S = 10.0
-PARTITIONS_PER_CALL = 500
+QUESTIONS_PER_CALL = 1_000
 
 _logger = logging.getLogger(__name__)
+
+
+class _Question(NamedTuple):
+    partition: Partition
+    position: OffsetPosition.ValueType
+    timestamp_ms: int = 0
 
 
 class LagMonitor:
@@ -32,6 +49,7 @@ class LagMonitor:
     def __init__(self, host: GroupHost, peers: Peers) -> None:
         self._host = host
         self._peers = peers
+        self.retention = RetentionMonitor(host, self._find_times)
         self._tracker = LagTracker()
         self._is_wanted = asyncio.Event()
         self._ranges: dict[Partition, OffsetRange] = {}
@@ -46,6 +64,9 @@ class LagMonitor:
     async def run(self) -> None:
         """Measure periodically until cancelled."""
         await self._is_wanted.wait()
+        await run_together(self._keep_measuring(), self.retention.run())
+
+    async def _keep_measuring(self) -> None:
         while True:
             await self._measure()
             await self._host.clock.sleep(INTERVAL_S)
@@ -56,13 +77,16 @@ class LagMonitor:
         Log end offsets are read before committed offsets, so that a commit in between cannot inflate the lag.
         """
         await self._count_share_members()
-        await self._update_ranges({each for group, _ in await self._positions() for each in group.offsets})
+        positions, image = await self._positions(), self._host.topics.image
+        await self._update_ranges({each for group, _ in positions for each in group.partitions(image)})
         self._tracker.begin_round()
         lags: list[TopicLag] = []
-        for number, (group, use) in enumerate(await self._positions(), start=1):
+        positions = await self._positions()
+        for number, (group, use) in enumerate(positions, start=1):
             lags += self._tracker.measure(group, use, self._ranges, self._host.clock.monotonic())
             if number % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
+        await self.retention.follow((group for group, _ in positions), self._ranges)
         self._lags = lags
 
     async def _positions(self) -> list[tuple[GroupPositions, GroupUse]]:
@@ -112,35 +136,50 @@ class LagMonitor:
         A partition whose leader does not answer keeps its last offsets, so that an outage does not hide the
         lag.
         """
-        image = self._host.topics.image
         self._ranges = {each: held for each, held in self._ranges.items() if each in partitions}
-        by_leader: dict[int, list[Partition]] = {}
-        for each in sorted(partitions):
-            if (partition := image.partition(*each)) is not None and partition.leader:
-                by_leader.setdefault(partition.leader, []).append(each)
-        await asyncio.gather(*(self._ask(leader, led) for leader, led in by_leader.items()))
+        found = await self._list_offsets(
+            _Question(each, position) for each in sorted(partitions) for position in (EARLIEST, LATEST)
+        )
+        for each in partitions:
+            start, end = found.get(_Question(each, EARLIEST)), found.get(_Question(each, LATEST))
+            if start is not None and end is not None:
+                self._ranges[each] = OffsetRange(start.offset, end.offset)
 
-    async def _ask(self, leader: int, partitions: Sequence[Partition]) -> None:
-        for first in range(0, len(partitions), PARTITIONS_PER_CALL):
-            asked = partitions[first : first + PARTITIONS_PER_CALL]
+    async def _find_times(
+        self, lookups: Iterable[tuple[Partition, int]]
+    ) -> dict[tuple[Partition, int], ListedOffset]:
+        found = await self._list_offsets(_Question(each, BY_TIMESTAMP, time_ms) for each, time_ms in lookups)
+        return {(asked.partition, asked.timestamp_ms): answer for asked, answer in found.items()}
+
+    async def _list_offsets(self, questions: Iterable[_Question]) -> dict[_Question, ListedOffset]:
+        """Ask the partitions' leaders, and leave out what they do not answer."""
+        image = self._host.topics.image
+        by_leader: dict[int, list[_Question]] = {}
+        for each in questions:
+            if (partition := image.partition(*each.partition)) is not None and partition.leader:
+                by_leader.setdefault(partition.leader, []).append(each)
+        answers = await asyncio.gather(*(self._ask(leader, own) for leader, own in by_leader.items()))
+        return {asked: it for each in answers for asked, it in each.items() if not it.HasField("error")}
+
+    async def _ask(self, leader: int, questions: Sequence[_Question]) -> dict[_Question, ListedOffset]:
+        answers: dict[_Question, ListedOffset] = {}
+        for first in range(0, len(questions), QUESTIONS_PER_CALL):
+            asked = questions[first : first + QUESTIONS_PER_CALL]
             try:
                 offsets = (await self._peers.call(leader, methods.LIST_OFFSETS, _request(asked))).offsets
             except StreamkeepError as error:
                 _logger.info("cannot measure consumer lag on the partitions of broker %d: %s", leader, error)
-                return
-            for partition, start, end in zip(asked, offsets[::2], offsets[1::2], strict=False):
-                if not (start.HasField("error") or end.HasField("error")):
-                    self._ranges[partition] = OffsetRange(start.offset, end.offset)
+                break
+            answers.update(zip(asked, offsets, strict=False))
+        return answers
 
 
-def _request(partitions: Sequence[Partition]) -> ListOffsetsRequest:
-    """Build a ListOffsets request for the start and end offsets of the partitions."""
+def _request(questions: Sequence[_Question]) -> ListOffsetsRequest:
     # Without an isolation level, Streamkeep's leaders leave trailing transaction markers out of the end
     # offset, so that those do not count as lag.
     return ListOffsetsRequest(
         partitions=[
-            ListOffsetsPartition(topic_id=topic_id, partition=number, position=position)
-            for topic_id, number in partitions
-            for position in (EARLIEST, LATEST)
+            ListOffsetsPartition(topic_id=topic_id, partition=number, position=position, timestamp_ms=time_ms)
+            for (topic_id, number), position, time_ms in questions
         ]
     )

@@ -239,6 +239,10 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
     uneven cluster, and broken links and slow disks for which no broker is set aside. They go to stderr, or
     under `notices` in JSON.
 
+    Notices also name topics with fewer replicas than a new one gets, readers whose unread records or offsets
+    have used half of their retention, and readers that keep records beyond it. JSON lists all such readers,
+    and text the ten nearest to a loss and the ten that keep most.
+
     \b
     streamctl cluster health || send-alert
     streamctl cluster health --wait --timeout 1h    after a restart; shows how the replicas catch up
@@ -267,13 +271,14 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
 
 def _show_health(invocation: Invocation, found: list[Problem]) -> None:
     from streamctl.reports.problems import faults, health_fields, notices, problems_table
+    from streamctl.reports.retention.notices import abridged
 
     if faults(found) or invocation.is_data:
         emit(invocation, health_fields(found), problems_table(faults(found)))
     else:
         click.echo("healthy")
     if not invocation.is_data:
-        for each in notices(found):
+        for each in abridged(notices(found)):
             note(f"Notice: {each.kind} {each.name}: {each.problem}")
 
 

@@ -58,6 +58,7 @@ class Finding(NamedTuple):
     text: str
     href: str
     label: str
+    command: str = ""
 
 
 def findings(snapshot: Snapshot) -> list[Finding]:
@@ -104,6 +105,8 @@ def _of_sickness(problem: Problem) -> Finding | None:
     text = problem.problem
     if problem.kind in ("link", "disk"):
         return Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/cluster", "Cluster")
+    if problem.kind == "replication":
+        return Finding("idle", f"{text[:1].upper()}{text[1:]}.", url("/topics", sort="REPLICAS"), "Topics")
     if text.startswith(SET_ASIDE):
         return Finding("warn", f"Broker {problem.name} is {text}.", "/cluster", "Cluster")
     return None

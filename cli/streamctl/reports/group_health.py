@@ -76,7 +76,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
             raise error
     infos, commits = described.succeeded, committed.succeeded
     read = {name: (*assigned_to(infos[name]), *commits[name]) for name in infos if name in commits}
-    partitions = {each for own in read.values() for each in own}
+    partitions = {each for own in read.values() for each in own if not each.topic.startswith(INTERNAL_PREFIX)}
     since = AtTime((now_ms := cluster.client.clock.now_ms()) - BEHIND_MS)
     found = await asyncio.gather(
         admin.list_offsets(dict.fromkeys(partitions, "earliest")),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
 from streamctl.reports.table import Table
 
@@ -44,9 +44,13 @@ def passing(found: Sequence[Problem]) -> list[Problem]:
 def health_fields(found: Sequence[Problem]) -> dict[str, object]:
     return {
         "healthy": not faults(found),
-        "problems": [asdict(each) for each in faults(found)],
-        "notices": [asdict(each) for each in notices(found)],
+        "problems": [_fields(each) for each in faults(found)],
+        "notices": [_fields(each) for each in notices(found)],
     }
+
+
+def _fields(found: Problem) -> dict[str, str]:
+    return {"kind": found.kind, "name": found.name, "problem": found.problem}
 
 
 def problems_table(found: Sequence[Problem]) -> Table:

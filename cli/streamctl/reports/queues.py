@@ -12,6 +12,7 @@ from streamkeep import Consumer, TopicPartition
 from streamkeep.admin.queues import dead_letter_topic
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError, UnknownTopicError
 from streamkeep_common.queues import is_letter_of
+from streamkeep_common.settings.topic import retained_for
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -35,7 +36,8 @@ RETENTION_WARNING = 0.5
 class QueueView(NamedTuple):
     """A queue's state at the time `now_ms`.
 
-    `retention_ms` is the retention of the queue's topic, or None if it is unlimited or unknown.
+    `retention_ms` is the retention of the queue's topic, or None if it is unlimited, unknown, or waits for
+    this queue.
     """
 
     info: QueueInfo
@@ -79,6 +81,9 @@ async def describe_queue(cluster: Cluster, name: str) -> QueueView:
     try:
         settings = await cluster.admin.describe_topic_settings(info.definition.topic)
         retention_ms = int(settings["retention_ms"].value)
+        named = retained_for({each.name: each.value for each in settings.values()})
+        if (info.definition.share_group or name) in named:
+            retention_ms = -1
     except UnknownTopicError:  # `info.problems` already reports the missing topic.
         retention_ms = -1
     return QueueView(info, retention_ms if retention_ms >= 0 else None, cluster.client.clock.now_ms())

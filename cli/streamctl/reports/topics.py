@@ -8,6 +8,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from streamctl.reports import tier
+from streamctl.reports.retention.notices import holder_fields
+from streamctl.reports.retention.readers import Policy, Reader
+from streamctl.reports.retention.survey import survey
 from streamctl.reports.table import Cell, Table
 from streamctl.text import brokers_text, id_list, id_text, setting_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -58,6 +61,7 @@ class TopicDescription:
     info: TopicInfo
     partitions: Sequence[PartitionDescription]
     tier: list[PartitionTier] = field(default_factory=list)
+    holders: list[Reader] = field(default_factory=list)
 
     @property
     def is_compacted(self) -> bool:
@@ -83,7 +87,18 @@ async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
     await _add_transactions(cluster, online)
     if info.is_tiered:
         await _add_tier(cluster, topic)
+    topic.holders.extend(await holders_of(cluster, info))
     return topic
+
+
+async def holders_of(cluster: Cluster, topic: TopicInfo) -> list[Reader]:
+    """Return what each name in the topic's `retain_for` keeps."""
+    policy = Policy.of(topic, can_name=True)
+    try:
+        return await survey(cluster, [topic], only_named=True) if policy.named else []
+    except StreamkeepError as error:
+        cluster.warn(f"what retain_for keeps is unknown: {error.message or error}")
+        return [Reader(name, "", policy, is_hidden=True) for name in policy.named]
 
 
 async def _add_tier(cluster: Cluster, topic: TopicDescription) -> None:
@@ -189,6 +204,7 @@ def topic_fields(topic: TopicDescription) -> dict[str, object]:
         "settings": {setting.name: setting.value for setting in info.settings},
         "settings_set": list(overrides_in(info)),
         "setting_sources": {setting.name: source_name(setting) for setting in info.settings},
+        "retained_for": [holder_fields(each) for each in topic.holders],
         "tier": [tier.partition_fields(each) for each in topic.tier],
         "partitions": [_partition_fields(topic, each) for each in topic.partitions],
     }

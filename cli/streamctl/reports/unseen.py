@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from streamctl.reports.few_replicas import few_replicas
 from streamctl.reports.problems import Notice, Problem
 from streamctl.reports.set_aside import doubt_problems
 from streamctl.text import counted
@@ -36,7 +37,10 @@ async def unseen_problems(
     roles = [role for role, (_, ids) in asked.items() if ids]
     answers = await asyncio.gather(*(ask(ids) for ask, ids in asked.values() if ids))
     files = [each for role, found in zip(roles, answers, strict=True) for each in of_files(role, found)]
-    return [*of_counts(described, topics), *await doubt_problems(cluster, described), *files]
+    factors = [each.get("default_replication_factor") for it in answers for each in it.succeeded.values()]
+    default = min((int(each.value) for each in factors if each is not None), default=1)
+    few = few_replicas(described.brokers, topics, default)
+    return [*of_counts(described, topics), *await doubt_problems(cluster, described), *files, *few]
 
 
 def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -> Iterator[Problem]:

@@ -1184,6 +1184,7 @@ class GroupListing(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     IS_CLASSIC_FIELD_NUMBER: _builtins.int
     SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    EMPTY_SINCE_MS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     state: Global___GroupState.ValueType
@@ -1198,6 +1199,8 @@ class GroupListing(_message.Message):
     """The members use Kafka's classic protocol, or the last ones did."""
     share_group: _builtins.str
     """If this is a queue of a share group: that group, whose own protocol type is `share`."""
+    empty_since_ms: _builtins.int
+    """When the last member left, in ms since 1970-01-01 UTC; 0 = it has members, never had one, or its host is older."""
     def __init__(
         self,
         *,
@@ -1207,10 +1210,11 @@ class GroupListing(_message.Message):
         members: _builtins.int = ...,
         is_classic: _builtins.bool = ...,
         share_group: _builtins.str = ...,
+        empty_since_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_since_ms", b"empty_since_ms", "group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

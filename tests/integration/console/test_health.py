@@ -4,8 +4,10 @@ import asyncio
 import html
 import json
 import re
+import shlex
 import time
 from datetime import timedelta
+from urllib.parse import quote
 
 import pytest
 from click.testing import CliRunner
@@ -162,3 +164,23 @@ def test_a_reset_leaves_as_many_records_to_read_as_its_preview_says(cluster, for
         assert visitor.post("/group/reset", name="g", plan=plan).status == 303
     assert f"will have {left} records to read" in preview
     assert json.loads(streamctl(cluster, "group", "describe", "g", "-o", "json").stdout)["lag"] == left
+
+
+def test_a_reader_near_a_loss_gets_a_command_that_works_as_printed(cluster, tmp_path):
+    file, name = tmp_path / "topics.toml", "<b>it's</b>"
+    file.write_text('[topics.orders]\npartitions = 1\nsettings = {retain_for = ["typo", "other"]}')
+    assert streamctl(cluster, "topic", "apply", str(file)).exit_code == 0
+    with blocking.Admin(cluster.bootstrap) as admin, blocking.Producer(cluster.bootstrap) as producer:
+        producer.send_many("orders", [b""] * 9, timestamps_ms=1_600_000_000_000).result()
+        admin.alter_group_offsets(name, {("orders", 0): 2}).values_or_raise()
+    exit_code, notices = health(cluster, part="notices")
+    summary, command, _ = notices["retention", name].split("`")
+    assert exit_code == 0
+    with running_console(cluster.bootstrap) as running:
+        visitor = Visitor.by_link(running.console.link.url)
+        for path in ("/", "/topics/orders/groups", f"/group?name={quote(name)}"):
+            assert f"Reader {name} {summary.strip()}: {command}" in words(visitor.get(path))
+        assert streamctl(cluster, *shlex.split(command)[1:]).exit_code == 0
+        described = " ".join(streamctl(cluster, "topic", "describe", "orders").stdout.split())
+        for text in (described, words(visitor.get("/topics/orders/groups"))):
+            assert f"{name} group 7 7" in text and text.count("no such group") == 2

@@ -88,6 +88,8 @@ def queue() -> None:
 def create(invocation: Invocation, /, *, name: str, start: str, **definition: Any) -> None:
     """Create a queue on a topic. Without this command, the first worker creates it with `--start start`.
 
+    Name the queue in its topic's retain_for, so that retention never deletes an unfinished job.
+
     \b
     streamctl queue create senders --topic webhooks
     streamctl queue create ledger --topic payments --order key --start end

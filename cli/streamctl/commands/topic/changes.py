@@ -18,6 +18,7 @@ from streamkeep_common.balance import siblings
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.holds import ends_hold
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo, TopicListing, TopicOutcome
 
 _MAX_NAMES_IN_PROMPT = 10
@@ -94,7 +95,9 @@ def differences(before: TopicInfo, changes: TopicChanges, defaults: Mapping[str,
         new = setting.canonical(changes.settings[name]) if name in changes.settings else defaults[name]
         old = next((each.value for each in before.settings if each.name == name), setting.default or "")
         if old != new:
-            changed.append(f"{name} {setting_text(name, old)} -> {setting_text(name, new)}")
+            changed.append(
+                f"{name} {setting_text(name, old) or '(empty)'} -> {setting_text(name, new) or '(empty)'}"
+            )
         elif (name in changes.settings) != (name in overrides):
             source = "from its default" if name in overrides else "as an override"
             changed.append(f"{name} stays {setting_text(name, new)} (now {source})")
@@ -129,7 +132,9 @@ async def create_topic(
 ) -> TopicOutcome:
     """Create a topic. Raises CommandError if the topic `like` does not exist."""
     if like is not None:
-        wanted = wanted.like(await cluster.topic(like))
+        given, wanted = wanted.settings, wanted.like(await cluster.topic(like))
+        if (names := wanted.settings.get(RETAIN_FOR)) and RETAIN_FOR not in given:
+            cluster.warn(f"Topic '{name}' also gets retain_for={names}, and keeps all that they do not read.")
     outcome = await cluster.admin.create_topic(
         name,
         partitions=wanted.partitions or 0,

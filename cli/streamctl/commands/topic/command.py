@@ -132,7 +132,7 @@ def apply(invocation: Invocation, /, *, file: Path, dry_run: bool) -> None:
     [topics.orders]
     partitions = 6
     replication_factor = 3
-    settings = {retention_ms = "7d"}
+    settings = {retention_ms = "7d", retain_for = "billing,connect.warehouse"}
     """
     from streamctl.commands.topic.applying import apply_topics
     from streamctl.commands.topic.topics_file import read_topics
@@ -200,10 +200,14 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     While a transaction is open, read-committed consumers stop at the last stable offset. It is then shown
     with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
 
+    Each name in retain_for is shown with its unread records, those of them that it keeps beyond retention,
+    and their estimated size in one replica.
+
     A topic that has been mirrored between clusters also shows whether it is writable, frozen (closed to
     writes), a mirror (a read-only copy), or being promoted from a mirror to a writable topic.
     """
     from streamctl.reports import tier
+    from streamctl.reports.retention.notices import holders_table
     from streamctl.reports.topics import (
         describe_topic,
         partitions_table,
@@ -214,7 +218,8 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 
     def show(found: TopicDescription) -> None:
         tiered = [tier.partitions_table(found.tier)] if found.tier else []
-        tables = summary_table(found), partitions_table(found), *tiered, settings_table(found)
+        holders = [holders_table(found.holders)] if found.holders else []
+        tables = summary_table(found), partitions_table(found), *tiered, *holders, settings_table(found)
         emit(invocation, topic_fields(found), *tables)
         if found.info.deletion_hold.cause and not invocation.is_data:
             note("This topic's retention is suspended until you run `streamctl backup apply-retention`.")

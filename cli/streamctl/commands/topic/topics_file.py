@@ -12,6 +12,7 @@ from streamkeep.admin.settings import setting_texts
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.limits import MIB
 from streamkeep_common.settings.toml_file import read_toml
+from streamkeep_common.settings.topic import RETAIN_FOR
 
 MAX_FILE_BYTES = 16 * MIB
 _KEYS = ("partitions", "replication_factor", "settings")
@@ -49,6 +50,10 @@ def _topic(name: str, fields: object) -> NewTopic:
     settings = fields.get("settings", {})
     if not isinstance(settings, dict):
         raise ValueError(f"`settings` of topic '{name}' must be a table")
+    if isinstance(names := settings.get(RETAIN_FOR), list):
+        if not all(isinstance(each, str) and "," not in each for each in names):
+            raise ValueError(f"`{RETAIN_FOR}` of topic '{name}' must list names without commas")
+        settings[RETAIN_FOR] = ",".join(names)
     try:
         return NewTopic(fields.get("partitions"), fields.get("replication_factor"), setting_texts(settings))
     except StreamkeepError as error:

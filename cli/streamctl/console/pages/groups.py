@@ -12,6 +12,7 @@ from streamctl.console.charts import history_chart
 from streamctl.console.history import LAG
 from streamctl.console.listing import PAGE_ROWS, group_url, listing
 from streamctl.console.rendering import plural
+from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, progress_sentence, queues_grid
 from streamctl.console.visit import Visit
@@ -59,6 +60,7 @@ async def group(visit: Visit) -> Values:
         "name": name,
         "state": state_text(view.info.state),
         "lead": diagnosis.summary() if summary is None else progress_sentence(summary),
+        "retention": await reader_findings(visit.cluster, name, {each.topic for each in view.partitions}),
         "causes": diagnosis.causes,
         "summary": summary,
         "topics": sorted({each.topic for each in view.partitions}),

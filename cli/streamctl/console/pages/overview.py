@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 from starlette.responses import HTMLResponse, Response
@@ -9,6 +10,7 @@ from starlette.responses import HTMLResponse, Response
 from streamctl.console.charts import Chart, history_chart
 from streamctl.console.history import DISK, LAG, RATE
 from streamctl.console.listing import Grid, group_url, rate_text, size, topic_url
+from streamctl.console.retention import CHECK_S, check_retention, retention_findings
 from streamctl.console.routing import Section, Values, sampler_outage
 from streamctl.console.snapshot import Snapshot
 from streamctl.console.summaries import (
@@ -29,7 +31,6 @@ section = Section("Overview", "/", "M3 12h4l3-8 4 16 3-8h4")
 _TOP_ROWS = 6
 _TOP_LINES = 3
 _MAX_MATCHES = 10
-_CHECK_S = 5.0
 _SEVERITIES = ("bad", "warn", "idle")
 
 
@@ -42,7 +43,7 @@ async def overview(visit: Visit) -> Values:
     topic_rows = [(each.name, rate_cell(each, history), size(each.size_bytes)) for each in busiest]
     group_rows = [(each.name, progress_cell(each), lag_cell(each, history)) for each in behind]
     workloads, unchecked = await _workloads(visit, snapshot)
-    found = [*findings(snapshot), *workload_findings(workloads)]
+    found = [*findings(snapshot), *retention_findings(workloads), *workload_findings(workloads)]
     return {
         "findings": sorted(found, key=lambda each: _SEVERITIES.index(each.tone)),
         "problem_count": sum(each.tone != "idle" for each in found),
@@ -58,7 +59,7 @@ async def overview(visit: Visit) -> Values:
 
 
 async def _workloads(visit: Visit, snapshot: Snapshot) -> tuple[list[Problem], list[str]]:
-    """Return the problems of connectors, links, queues and transactions, and the checks that were left out.
+    """Return the problems of the workloads, the notices about retention, and the checks that were left out.
 
     They are read with the user's own credentials, once for each snapshot.
     """
@@ -68,8 +69,11 @@ async def _workloads(visit: Visit, snapshot: Snapshot) -> tuple[list[Problem], l
     if session.workloads is None or session.workloads[0] != snapshot.time_s:
         unchecked: list[str] = []
         cluster = replace(visit.cluster, warn=unchecked.append)
-        found = await workload_problems(cluster, snapshot.topics, snapshot.held_back, timeout_s=_CHECK_S)
-        session.workloads = snapshot.time_s, found, unchecked
+        found, retention = await asyncio.gather(
+            workload_problems(cluster, snapshot.topics, snapshot.held_back, timeout_s=CHECK_S),
+            check_retention(cluster, snapshot.topics),
+        )
+        session.workloads = snapshot.time_s, [*found, *retention], unchecked
     return session.workloads[1:]
 
 

@@ -10,6 +10,7 @@ from streamctl.console.listing import Grid, Shown, rate_text, url
 from streamctl.console.queue_series import OUTCOMES, STATES, series_key
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.text import formats_of, formatted, preview, whole_text
+from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
@@ -46,10 +47,12 @@ async def queue(visit: Visit) -> Values:
     except AuthorizationFailedError as error:
         visit.notes.append(f"the dead letters cannot be shown: {error.message}")
         letter = None
+    reader = view.info.definition.share_group or name
     definition, totals = _split(reports.definition_table(view.info), "EXPIRED")
     return {
         "name": name,
         "info": view.info,
+        "retention": await reader_findings(visit.cluster, reader, [view.info.definition.topic]),
         "findings": list(reports.findings(view)),
         "charts": _charts(visit, view.info),
         "summary": visit.listing(reports.summary_table([view.info]), "summary"),

@@ -8,11 +8,13 @@ from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
 from streamctl.console.listing import Grid, group_url, links, rate_text, size, topic_url
 from streamctl.console.rendering import plural
+from streamctl.console.retention import check_retention, retention_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
-from streamctl.reports.topics import describe_topic, partitions_table
+from streamctl.reports.retention.notices import holders_table
+from streamctl.reports.topics import describe_topic, holders_of, partitions_table
 from streamctl.text import setting_text, size_text
 from streamkeep.admin.settings import source_name
 from streamkeep_common.settings.topic import TOPIC_SETTINGS
@@ -66,11 +68,16 @@ async def partitions(visit: Visit) -> Values:
 
 @section.page("/topics/{topic}/groups", "topic_groups.html")
 async def groups(visit: Visit) -> Values:
-    await visit.cluster.topic(visit.topic)
+    holders = await holders_of(visit.cluster, await visit.cluster.topic(visit.topic))
     snapshot = await visit.snapshot()
     readers = [each for each in snapshot.groups.values() if visit.topic in each.topics]
     grid = groups_grid(readers, visit.console.sampler.history)
-    return {"summary": snapshot.topics.get(visit.topic), "groups": visit.listing(grid)}
+    return {
+        "summary": snapshot.topics.get(visit.topic),
+        "groups": visit.listing(grid),
+        "holders": visit.listing(holders_table(holders), "holders"),
+        "retention": list(retention_findings(await check_retention(visit.cluster, [visit.topic]))),
+    }
 
 
 @section.page("/topics/{topic}/settings", "topic_settings.html")

@@ -1,0 +1,44 @@
+"""Shows on the console's pages which readers are near a loss, and which keep records beyond retention."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from streamctl.cluster import Cluster
+from streamctl.console.listing import topic_url
+from streamctl.console.summaries import Finding
+from streamctl.reports.problems import Problem
+from streamctl.reports.retention.notices import KIND, ReaderNotice, abridged
+from streamctl.reports.retention.survey import retention_notices
+from streamkeep.errors import AuthenticationFailedError, StreamkeepError
+
+CHECK_S = 5.0
+
+
+async def check_retention(cluster: Cluster, topics: Collection[str]) -> list[Problem]:
+    """Check with the user's own credentials, because a notice quotes settings and names other groups."""
+    try:
+        described = await cluster.admin.describe_topics(topics) if topics else []
+    except AuthenticationFailedError:
+        raise
+    except StreamkeepError as error:
+        cluster.warn(f"Retention was not checked: {error.message or error}")
+        return []
+    return await retention_notices(cluster, described, timeout_s=CHECK_S)
+
+
+async def reader_findings(cluster: Cluster, name: str, topics: Collection[str]) -> list[Finding]:
+    found = await check_retention(cluster, topics)
+    return list(
+        retention_findings([it for it in found if it.name == name or not isinstance(it, ReaderNotice)])
+    )
+
+
+def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
+    for each in abridged([each for each in found if each.kind == KIND]):
+        if isinstance(each, ReaderNotice):
+            text = f"Reader {each.name} {each.summary}{':' if each.command else '.'}"
+            yield Finding("idle", text, topic_url(each.topic, "groups"), "Topic", each.command)
+        else:
+            text = each.problem.replace("`", "")
+            yield Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/groups", "Groups")

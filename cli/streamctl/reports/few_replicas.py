@@ -1,0 +1,42 @@
+"""Finds the topics that have fewer replicas than a new one would get. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from streamctl.reports.balance import target_replicas
+from streamctl.reports.problems import Notice
+from streamctl.text import counted
+from streamkeep_common.balance import machine_count
+from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
+
+TOPICS_NAMED = 10
+
+
+@dataclass(frozen=True, slots=True)
+class FewReplicas(Notice):
+    """Only a user who may describe all of `topics` may see this notice."""
+
+    topics: Sequence[str]
+
+
+def few_replicas(
+    brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo], default: int
+) -> Iterator[Notice]:
+    """Yield at most one notice. Internal topics are left out, because they grow by themselves."""
+    wanted = min(default, machine_count([each for each in brokers if not each.draining]))
+    factors = sorted(
+        (min(len(target_replicas(each)) for each in topic.partitions), topic.name)
+        for topic in topics
+        if topic.partitions and not topic.internal
+    )
+    if not (few := {name: factor for factor, name in factors if factor < wanted}):
+        return
+    listed = [f"{name} has {counted(factor, 'replica')}" for name, factor in few.items()][:TOPICS_NAMED]
+    listed += [f"and {len(few) - TOPICS_NAMED} more have too few"] if len(few) > TOPICS_NAMED else []
+    text = (
+        f"a new topic gets {wanted} replicas, but {', '.join(listed)}; unless that is intended, run "
+        f"`streamctl topic alter {factors[0][1]} --replication-factor {wanted}`"
+    )
+    yield FewReplicas("replication", "topics", text + (", and so on" if len(few) > 1 else ""), tuple(few))

@@ -1,0 +1,177 @@
+"""Asks a cluster who reads its topics, and how old their unread records are."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from streamctl.reports.group_health import Commits, assigned_to
+from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.queues import describe_queues
+from streamctl.reports.retention.notices import KIND, notices_of
+from streamctl.reports.retention.readers import WARNING_RATIO, Policy, Reader, logs_of
+from streamctl.reports.workloads import EVERY
+from streamctl.text import seconds_text
+from streamkeep import AtTime, StreamkeepError, TopicPartition
+from streamkeep.admin.share_groups import is_share_group
+from streamkeep_common.errors import AuthenticationFailedError, AuthorizationFailedError, UnknownGroupError
+from streamkeep_common.image.features import RETAIN_FOR_FEATURE_LEVEL
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
+from streamkeep_common.settings.broker import BROKER_SETTINGS
+from streamkeep_common.topics import INTERNAL_PREFIX, PROVISIONAL_METADATA
+from streamkeep_common.unread_ages import find_ages
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.broker_pb2 import ListedOffset, LogDirReplica
+    from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+    from streamkeep_proto.v1.groups_pb2 import GroupListing
+
+_Lookup = tuple[TopicPartition, int]
+
+
+async def retention_notices(
+    cluster: Cluster, topics: Sequence[TopicInfo], *, timeout_s: float
+) -> list[Problem]:
+    """Return the notices about the readers of these topics, or one that says why they were not checked."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            readers = await survey(cluster, topics)
+            return notices_of(readers, await _offset_retention_ms(cluster, readers))
+    except AuthenticationFailedError:
+        raise
+    except StreamkeepError as error:
+        reason = error.message or str(error)
+    except TimeoutError:
+        reason = f"there was no answer in {seconds_text(timeout_s)}"
+    return [Notice(KIND, EVERY, f"could not check whether retention endangers unread records: {reason}")]
+
+
+async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: bool = False) -> list[Reader]:
+    """Return the readers that the user may describe, and all names in the topics' `retain_for`."""
+    topics = [each for each in topics if each.settings and not each.name.startswith(INTERNAL_PREFIX)]
+    if not topics:
+        return []
+    can_name = (await cluster.admin.describe_cluster()).feature_level >= RETAIN_FOR_FEATURE_LEVEL
+    policies = {each.name: Policy.of(each, can_name=can_name) for each in topics}
+    readers = await _readers(cluster, policies, only_named=only_named)
+    visible = [each for each in readers if not each.is_hidden]
+    read = {each.policy.topic for each in visible}
+    await _add_logs(cluster, visible, [each for each in topics if each.name in read])
+    for each in visible:
+        each.begin_searches()
+    searches = [search for each in visible for search in each.ages.values()]
+    await find_ages(searches, partial(_look_up, cluster), cluster.client.clock.now_ms())
+    return readers
+
+
+async def _readers(cluster: Cluster, policies: Mapping[str, Policy], *, only_named: bool) -> list[Reader]:
+    named = {name for each in policies.values() for name in each.named}
+    listed = {
+        each.group: each
+        for each in await cluster.admin.list_groups()
+        if not only_named or (each.share_group or each.group) in named
+    }
+    # A name that is not listed is either absent or hidden, and only a request for it tells which.
+    commits = await cluster.admin.list_group_offsets(sorted({*listed, *named}))
+    for error in commits.failed.values():
+        if not isinstance(error, UnknownGroupError | AuthorizationFailedError):
+            raise error
+    now_ms = cluster.client.clock.now_ms()
+    found = {
+        (each.name, each.policy.topic): each
+        for name, own in commits.succeeded.items()
+        if name in listed
+        for each in _of_commits(listed[name], own, policies, now_ms)
+    }
+    # A group that runs but has never committed may be stuck on its first record.
+    new = [name for name, it in listed.items() if it.members and _kind(it) == "group" and not commits[name]]
+    for name, group in (await cluster.admin.describe_groups(new)).succeeded.items():
+        for topic in {each.topic for each in assigned_to(group)} & policies.keys():
+            found[name, topic] = Reader(name, "group", policies[topic])
+    queues = [name for name, each in listed.items() if each.protocol_type == QUEUE_PROTOCOL_TYPE]
+    for info in await describe_queues(cluster, queues):
+        if info.partitions and (policy := policies.get(info.definition.topic)):
+            name = info.definition.share_group or info.queue
+            offsets = {each.partition: each.start_offset for each in info.partitions}
+            count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
+            found[name, policy.topic] = Reader(name, _kind(listed[info.queue]), policy, offsets, count)
+    for policy in policies.values():
+        for name in policy.named:
+            kind = _kind(listed[name]) if name in listed else ""
+            is_hidden = isinstance(commits[name], AuthorizationFailedError)
+            found.setdefault((name, policy.topic), Reader(name, kind, policy, is_hidden=is_hidden))
+    return [found[key] for key in sorted(found)]
+
+
+def _kind(group: GroupListing) -> str:
+    if group.share_group or is_share_group(group):
+        return "share group"
+    return "queue" if group.protocol_type == QUEUE_PROTOCOL_TYPE else "group"
+
+
+def _of_commits(
+    group: GroupListing, commits: Commits, policies: Mapping[str, Policy], now_ms: int
+) -> Iterator[Reader]:
+    readers: dict[str, Reader] = {}
+    for (topic, number), commit in commits.items():
+        if topic not in policies or commit.metadata == PROVISIONAL_METADATA:
+            continue
+        if topic not in readers:
+            readers[topic] = Reader(group.share_group or group.group, _kind(group), policies[topic])
+        reader = readers[topic]
+        reader.offsets[number] = commit.offset
+        if reader.kind == "group" and commit.commit_time_ms and not (group.members or reader.is_named):
+            idle_ms = now_ms - max(commit.commit_time_ms, group.empty_since_ms)
+            reader.idle_ms = max(reader.idle_ms or 0, idle_ms)
+    yield from readers.values()
+
+
+async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequence[TopicInfo]) -> None:
+    """Ask for the logs after the offsets, so that a commit in between does not seem to be beyond the end."""
+    led = {TopicPartition(it.name, each.partition): each.leader for it in topics for each in it.partitions}
+    brokers = sorted(set(led.values()) - {0})
+    replicas = await cluster.admin.replica_sizes(brokers) if brokers else {}
+    leaders: dict[TopicPartition, LogDirReplica] = {
+        name: replicas[name][leader] for name, leader in led.items() if leader in replicas.get(name, {})
+    }
+    logs = {each.name: logs_of(each, leaders) for each in topics}
+    for reader in readers:
+        reader.logs = logs[reader.policy.topic]
+    behind = sorted({name for each in readers for name in each.positions()})
+    ends = await cluster.admin.list_offsets(dict.fromkeys(behind, "latest"), skip_markers=True)
+    for name, end in ends.items():
+        log = logs[name.topic].pop(name)
+        if not isinstance(end, StreamkeepError):
+            logs[name.topic][name] = log._replace(end=min(log.end, end.offset))
+
+
+async def _look_up(cluster: Cluster, lookups: Collection[_Lookup]) -> dict[_Lookup, ListedOffset]:
+    """Make the lookups in as few calls as possible. A call takes one time for each partition."""
+    calls: defaultdict[int, dict[tuple[str, int], AtTime]] = defaultdict(dict)
+    counts: Counter[TopicPartition] = Counter()
+    for name, time_ms in lookups:
+        calls[counts[name]][name] = AtTime(time_ms)
+        counts[name] += 1
+    return {
+        (name, questions[name].timestamp_ms): found
+        for questions in calls.values()
+        for name, found in (await cluster.admin.list_offsets(questions)).succeeded.items()
+    }
+
+
+async def _offset_retention_ms(cluster: Cluster, readers: Sequence[Reader]) -> int | None:
+    """Return the brokers' shortest `offset_retention_ms`, or None if it is unknown or concerns nobody."""
+    idle_ms = max((each.idle_ms or 0 for each in readers), default=0)
+    if not idle_ms:
+        return None
+    alive = [each.broker_id for each in (await cluster.admin.describe_cluster()).brokers if not each.fenced]
+    answers = await cluster.admin.describe_settings_of_brokers(alive)
+    limits_ms = [int(each["offset_retention_ms"].value) for each in answers.succeeded.values()]
+    usual_ms = int(BROKER_SETTINGS["offset_retention_ms"].default or 0)
+    if not limits_ms and idle_ms >= usual_ms * WARNING_RATIO:
+        cluster.warn("The expiry of offsets was not checked, because the brokers' settings cannot be read.")
+    return min(limits_ms, default=None)
