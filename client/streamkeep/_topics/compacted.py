@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from typing import Self
 
@@ -24,7 +24,7 @@ _STALL_CHECK_S = 10.0
 
 class Loader:
     """Reads partitions of compacted topics and passes each batch to `apply`. A loader must be used by only
-    one task, and closed afterwards.
+    one task, and closed afterwards. It awaits `after_batch` before it reads on.
 
     A load is complete when it has reached each partition's high watermark, as confirmed by the current
     leader. Stopping at the last stable offset could miss acknowledged records that follow an open
@@ -37,11 +37,13 @@ class Loader:
         apply: Callable[[ConsumedBatch], None],
         *,
         isolation: Isolation = "read_committed",
+        after_batch: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self.partition_count = 0
         """How many partitions are being read."""
         self._client = client
         self._apply = apply
+        self._after_batch = after_batch
         self._consumer = Consumer(client, isolation=isolation)
 
     async def __aenter__(self) -> Self:
@@ -107,6 +109,8 @@ class Loader:
         async with aclosing(self._consumer.batches(until=until)) as batches:
             async for batch in batches:
                 self._apply(batch)
+                if self._after_batch is not None:
+                    await self._after_batch()
 
     async def _wait_for_partitions(
         self, topic: str, on_caught_up: Callable[[], None]

@@ -21,6 +21,10 @@ from streamkeep_local.extras import install_command
 _CHECKPOINT = b"c"
 _ROW = b"r"
 """The prefix of each row's key, which keeps it from colliding with the checkpoint's key."""
+_ROWS_PER_STATEMENT = 400
+"""Each statement gives up Python's global lock, and may wait long to regain it. Old versions of SQLite allow
+999 parameters.
+"""
 
 
 class Checkpoint(msgspec.Struct):
@@ -107,11 +111,22 @@ class SqliteBackend(DiskBackend):
         return self._database.execute("SELECT key, value FROM state")
 
     def _write(self, changes: Changes) -> None:
-        with self._lock, self._database as transaction:
-            kept = (row for row in changes.items() if row[1] is not None)
-            transaction.executemany("INSERT OR REPLACE INTO state VALUES (?, ?)", kept)
-            deleted = ((key,) for key, value in changes.items() if value is None)
-            transaction.executemany("DELETE FROM state WHERE key = ?", deleted)
+        keys = sorted(changes)  # Each page of the tree is then written once.
+        kept = [each for key in keys if (value := changes[key]) is not None for each in (key, value)]
+        deleted = [key for key, value in changes.items() if value is None]
+        with self._lock, self._database:
+            self._execute("INSERT OR REPLACE INTO state VALUES {}", "(?, ?)", kept)
+            self._execute("DELETE FROM state WHERE key IN ({})", "?", sorted(deleted))
+
+    def _execute(self, statement: str, row: str, parameters: list[bytes]) -> None:
+        """Run a statement for many rows at a time, and for the rest singly, so that only two are prepared."""
+        done = 0
+        for rows in (_ROWS_PER_STATEMENT, 1):
+            size = rows * row.count("?")
+            if starts := range(done, len(parameters) - size + 1, size):
+                parts = (parameters[start : start + size] for start in starts)
+                self._database.executemany(statement.format(", ".join([row] * rows)), parts)
+                done = starts[-1] + size
 
 
 class RocksBackend(DiskBackend):

@@ -5,7 +5,10 @@ date for views and global tables.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from functools import partial
+from threading import Thread
 from typing import Any
 
 from streamkeep._cluster.client import Client
@@ -13,11 +16,16 @@ from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.state.latest import LatestRows
-from streamkeep.streams.engine.state.store import Backend
+from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.metrics import Metrics
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.limits import MIB
 from streamkeep_common.tasks import cancel_and_wait, start_task
+
+_WRITE_BYTES = 16 * MIB
+"""How much memory the changes for a store on disk may take before they are written."""
+_ROW_OVERHEAD_BYTES = 120
 
 
 async def restore(
@@ -29,19 +37,72 @@ async def restore(
     """Restore state stores from their changelogs. Each backend gets the committed records of its changelog
     partition, from the backend's own offset up to the offset in `ends`.
     """
-
-    def apply(batch: ConsumedBatch) -> None:
-        if batch.keys is not None:
-            changes: dict[Any, bytes | None] = dict(zip(batch.keys, batch.values, strict=True))
-            changes.pop(None, None)
-            backends[batch.topic_partition].write(changes, batch.next_offset)
-        metrics.restored += len(batch)
-
     starts = {each: backend.offset for each, backend in backends.items() if backend.offset < ends[each]}
     if starts:
-        async with Loader(client, apply) as loader:
+        writer = _StoreWriter(backends, metrics)
+        async with Loader(client, writer.add, after_batch=writer.write_if_full) as loader:
             await loader.assign(starts)
             await loader.read_to({each: ends[each] for each in starts})
+        await writer.write()
+
+
+class _StoreWriter:
+    """Applies changelog records to stores. Those on disk get few large writes, in a thread, because the event
+    loop also sends the process's heartbeats and requests.
+    """
+
+    def __init__(self, backends: Mapping[TopicPartition, Backend], metrics: Metrics) -> None:
+        self._backends = backends
+        self._metrics = metrics
+        self._changes: dict[TopicPartition, dict[bytes, bytes | None]] = {}
+        self._offsets: dict[TopicPartition, int] = {}
+        self._size_bytes = 0
+
+    def add(self, batch: ConsumedBatch) -> None:
+        self._metrics.restored += len(batch)
+        if batch.keys is None:
+            return
+        changes: dict[Any, bytes | None] = dict(zip(batch.keys, batch.values, strict=True))
+        changes.pop(None, None)
+        if isinstance(backend := self._backends[batch.topic_partition], MemoryBackend):
+            backend.write(changes, batch.next_offset)
+            return
+        self._changes.setdefault(batch.topic_partition, {}).update(changes)
+        self._offsets[batch.topic_partition] = batch.next_offset
+        self._size_bytes += sum(map(len, filter(None, changes.values()))) + sum(map(len, changes))
+        self._size_bytes += _ROW_OVERHEAD_BYTES * len(changes)
+
+    async def write_if_full(self) -> None:
+        if self._size_bytes >= _WRITE_BYTES:
+            await self.write()
+
+    async def write(self) -> None:
+        self._size_bytes = 0
+        while self._changes:
+            changelog, changes = self._changes.popitem()
+            write = self._backends[changelog].write
+            await _in_thread(partial(write, changes, self._offsets[changelog]))
+
+
+async def _in_thread(work: Callable[[], None]) -> None:
+    """Even if cancelled, return only when `work` has, so that the caller can then close the store."""
+    # Executors refuse work once the main thread has ended, which an application's thread may outlive.
+    outcome: Future[None] = Future()
+
+    def run() -> None:
+        try:
+            work()
+        except BaseException as error:
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(None)
+
+    Thread(target=run, name="streamkeep-restore").start()
+    ended = asyncio.wrap_future(outcome)
+    try:
+        await asyncio.shield(ended)
+    finally:
+        await asyncio.wait([ended])
 
 
 class TopicCopy:
