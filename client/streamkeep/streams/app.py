@@ -54,6 +54,8 @@ class App:
     session_timeout  a process loses its tasks after this long without a heartbeat. Default: the brokers'.
     address          where this process serves queries, such as "http://10.0.0.5:8000". It is only advertised,
                      so that `Table.owner` can return it in the other processes.
+    stop_timeout     how long functions may continue after `stop`, Ctrl-C or SIGTERM. They are then cancelled,
+                     and their records stay uncommitted. Default: no limit.
     """
 
     def __init__(
@@ -69,6 +71,7 @@ class App:
         max_clock_skew: Duration = "1m",
         session_timeout: Duration | None = None,
         address: str | None = None,
+        stop_timeout: Duration | None = None,
     ) -> None:
         self.name = name
         self._options = Options(
@@ -84,6 +87,7 @@ class App:
             if session_timeout is None
             else duration_ms(session_timeout, "session_timeout", minimum=1_000),
             address=address,
+            stop_timeout_ms=None if stop_timeout is None else duration_ms(stop_timeout, "stop_timeout"),
         )
         self._graph = Graph(name, address)
         self._sources: dict[str, Step] = {}

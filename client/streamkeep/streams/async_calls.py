@@ -3,44 +3,136 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections import defaultdict, deque
+from contextlib import suppress
+from dataclasses import dataclass, field
+from random import Random
 from typing import Any
+
+from streamkeep.streams.engine.calls import CallPolicy, Calls
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.times import duration_text
+from streamkeep_common.retry import RetryPolicy
+from streamkeep_common.tasks import AutoResetEvent
+
+_BACKOFF = RetryPolicy(first_wait_ms=100, max_wait_ms=10_000)
+_CLEAN_UP_S = 1.0
+"""How long cancelled calls may take to end."""
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The batches of one step that have calls left to begin, and the asyncio tasks that make its calls."""
+
+    queue: deque[Calls] = field(default_factory=deque)
+    callers: dict[asyncio.Task[None], Calls | None] = field(default_factory=dict)
 
 
 class AsyncCalls:
-    """Runs a coroutine function over batches of values. Its event loop is created at the first call to `map`,
-    and runs only during such calls."""
+    """The `Caller` of one process. Its event loop is created for the first call, and runs only during `wait`.
 
-    def __init__(self) -> None:
+    `rng` varies the delay before a retry. Without it, as in the test driver, there is no delay.
+    """
+
+    def __init__(self, metrics: Metrics, rng: Random | None = None) -> None:
+        self._metrics = metrics
+        self._rng = rng
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        self._lanes: defaultdict[CallPolicy, _Lane] = defaultdict(_Lane)
+        self._news = AutoResetEvent()
+        self._escaped: BaseException | None = None
+        self._has_abandoned = False
 
-    def map(
-        self, function: Callable[[Any], Awaitable[Any]], values: Sequence[Any], concurrency: int
-    ) -> tuple[list[Any], dict[int, Exception]]:
-        """Await `function` for each value, up to `concurrency` at a time. Return the results in the order of
-        the values, and the exceptions by index."""
-        results: list[Any] = [None] * len(values)
-        errors: dict[int, Exception] = {}
-        remaining = enumerate(values)
+    def start(self, calls: Calls) -> None:
+        self._lanes[calls.policy].queue.append(calls)
 
-        async def work() -> None:
-            for index, value in remaining:
-                try:
-                    results[index] = await function(value)
-                except Exception as error:
-                    errors[index] = error
-                except asyncio.CancelledError:
-                    if (task := asyncio.current_task()) is not None and task.cancelling():
-                        raise
-                    errors[index] = RuntimeError(
-                        "the map_async function awaited something that was cancelled"
-                    )
+    def cancel(self, calls: Calls) -> None:
+        lane = self._lanes[calls.policy]
+        with suppress(ValueError):
+            lane.queue.remove(calls)
+        for task in [task for task, current in lane.callers.items() if current is calls]:
+            del lane.callers[task]
+            task.cancel()
+            self._has_abandoned = True
 
-        async def work_together() -> None:
-            await asyncio.gather(*(work() for _ in range(min(concurrency, len(values)))))
+    def queued(self, policy: CallPolicy) -> int:
+        return sum(len(each.values) - each.started for each in self._lanes[policy].queue)
 
-        self._runner.run(work_together())
-        return results, errors
+    def wait(self, timeout_s: float | None) -> None:
+        self._runner.run(self._wait(timeout_s))
+        escaped, self._escaped = self._escaped, None
+        if escaped is not None:
+            raise escaped
 
     def close(self) -> None:
-        self._runner.close()
+        if not self._has_abandoned:
+            self._runner.close()
+            return
+        # The runner would wait forever for a call that ignores its cancellation or hangs in a thread.
+        loop = self._runner.get_loop()
+        tasks = asyncio.all_tasks(loop)
+        for task in (each for each in tasks if not each.cancelling()):
+            task.cancel()
+        if tasks:
+            loop.run_until_complete(asyncio.wait(tasks, timeout=_CLEAN_UP_S))
+        loop.close()
+
+    async def _wait(self, timeout_s: float | None) -> None:
+        for policy, lane in self._lanes.items():
+            for _ in range(min(policy.concurrency - len(lane.callers), self.queued(policy))):
+                lane.callers[asyncio.Task(self._serve(policy, lane))] = None
+        await asyncio.sleep(0)
+        await self._news.wait(timeout_s)
+
+    async def _serve(self, policy: CallPolicy, lane: _Lane) -> None:
+        """Make one queued call after another."""
+        task = asyncio.current_task()
+        assert task is not None
+        try:
+            while lane.queue and task in lane.callers:
+                calls = lane.callers[task] = lane.queue[0]
+                index, calls.started = calls.started, calls.started + 1
+                if calls.started == len(calls.values):
+                    lane.queue.popleft()
+                    self._news.set()
+                try:
+                    calls.results[index] = await self._call(policy, calls.values[index], task)
+                except Exception as error:
+                    calls.results[index], calls.errors[index] = None, error
+                calls.unfinished -= 1
+                if not calls.unfinished or calls.errors:
+                    self._news.set()
+        except BaseException as error:  # Such as SystemExit. `wait` raises it.
+            if task in lane.callers:
+                self._escaped = error
+                self._news.set()
+        finally:
+            lane.callers.pop(task, None)
+
+    async def _call(self, policy: CallPolicy, value: Any, task: asyncio.Task[None]) -> Any:
+        for failures in range(policy.retries):
+            try:
+                return await self._attempt(policy, value, task)
+            except Exception:
+                if task not in self._lanes[policy].callers:
+                    raise
+            self._metrics.retried += 1
+            await asyncio.sleep(0 if self._rng is None else _BACKOFF.wait_s(failures, self._rng))
+        return await self._attempt(policy, value, task)
+
+    async def _attempt(self, policy: CallPolicy, value: Any, task: asyncio.Task[None]) -> Any:
+        timeout = None
+        try:
+            if policy.timeout_ms is None:
+                return await policy.function(value)
+            async with asyncio.timeout(policy.timeout_ms / 1_000) as timeout:
+                return await policy.function(value)
+        except TimeoutError as error:
+            if policy.timeout_ms is None or timeout is None or not timeout.expired():
+                raise
+            self._has_abandoned = True
+            raise TimeoutError(f"the call took longer than {duration_text(policy.timeout_ms)}") from error
+        except asyncio.CancelledError:
+            if task.cancelling():
+                raise
+            raise RuntimeError("the map_async function awaited something that was cancelled") from None

@@ -17,6 +17,7 @@ from streamkeep._program.user_functions import (
     check_function,
     unrun_error,
 )
+from streamkeep._program.user_values import whole_number
 from streamkeep.producer.arguments import HeadersArgument
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import (
@@ -30,6 +31,7 @@ from streamkeep.streams.codecs import (
 )
 from streamkeep.streams.engine import stateless
 from streamkeep.streams.engine.aggregation import AggregateTable, aggregate_codec
+from streamkeep.streams.engine.calls import CallPolicy
 from streamkeep.streams.engine.joins import (
     Fetch,
     GlobalLookup,
@@ -39,6 +41,7 @@ from streamkeep.streams.engine.joins import (
     StreamJoin,
     TableLookup,
 )
+from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.ordering import InOrder
 from streamkeep.streams.engine.processes import ProcessConfig, ProcessOperator
@@ -119,16 +122,30 @@ class Stream(Generic[K, V]):
         return self._then("flat_map", stateless.FlatMap, function, value=codec_of(value))
 
     def map_async(
-        self, function: Callable[[V], Awaitable[W]], *, concurrency: int = 16, value: Format[W] | None = None
+        self,
+        function: Callable[[V], Awaitable[W]],
+        *,
+        concurrency: int = 16,
+        retries: int = 0,
+        timeout: Duration | None = None,
+        value: Format[W] | None = None,
     ) -> Stream[K, W]:
-        """Like `map`, but `function` is a coroutine function, such as a call to a remote service. Up to
-        `concurrency` calls run concurrently, and the results keep the records' order. All calls in a process
-        run on one event loop, so they can share connections.
+        """Like `map`, but `function` is a coroutine function, such as a call to a remote service. A process
+        runs up to `concurrency` calls at a time, for all its partitions and on one event loop, so they can
+        share connections. The results keep the records' order.
+
+        An attempt that takes longer than `timeout` is cancelled, and fails with TimeoutError. A failed call
+        is repeated up to `retries` times before the error policy applies. The delay doubles from about 100 ms
+        to 10 s.
         """
         check_function(function, "map_async", ASYNC)
         if concurrency < 1:
             raise ValueError(f"concurrency must be at least 1, not {concurrency}")
-        return self._then("map_async", stateless.MapAsync, (function, concurrency), value=codec_of(value))
+        if whole_number(retries) is None or retries < 0:
+            raise ValueError(f"retries must be a whole number of at least 0, not {retries!r}")
+        timeout_ms = None if timeout is None else duration_ms(timeout, "timeout", minimum=1)
+        policy = CallPolicy(function, concurrency, retries, timeout_ms)
+        return self._then("map_async", MapAsync, policy, value=codec_of(value))
 
     def map_batches(
         self, function: Callable[[list[V]], Iterable[W]], *, value: Format[W] | None = None

@@ -36,7 +36,8 @@ class MemoryRun(Queries):
         self._wall_start_ms = END_OF_TIME if now_ms == END_OF_TIME else 0
         self._address = options.address
         self.topics: defaultdict[str, list[Write]] = defaultdict(list)
-        self._async_calls = AsyncCalls()
+        metrics = Metrics(tasks=len(layout.tasks))
+        self._async_calls = AsyncCalls(metrics)
         self._latest = {topic: LatestRows(key.canonical) for topic, key in layout.graph.global_topics.items()}
         self.global_tables = {topic: each.rows for topic, each in self._latest.items()}
         self.environment = Environment(
@@ -45,9 +46,9 @@ class MemoryRun(Queries):
             layout.topic_partitions,
             self.global_tables,
             lambda: self.now_ms,
-            self._async_calls.map,
+            self._async_calls,
             lambda _story: None,
-            Metrics(tasks=len(layout.tasks)),
+            metrics,
             lambda: self.now_ms - self._wall_start_ms,
         )
         self._logs: dict[TopicPartition, list[ConsumedBatch]] = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(slots=True)
@@ -18,6 +18,9 @@ class Metrics:
     commits         commits that succeeded.
     tasks           tasks that are running. `restoring` counts those that are still restoring their state.
     lag             the total consumer lag of the running tasks on their source partitions.
+    retried         calls of `map_async` that failed and were repeated.
+    committed_ms    when the process last committed, or had nothing to commit, in milliseconds since 1970.
+                    It also stands still while one of its tasks waits for a call.
     """
 
     read: int = 0
@@ -30,3 +33,5 @@ class Metrics:
     tasks: int = 0
     restoring: int = 0
     lag: int = 0
+    retried: int = 0
+    committed_ms: int = field(default=0, compare=False, repr=False)

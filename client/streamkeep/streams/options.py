@@ -35,6 +35,7 @@ class Options:
     max_clock_skew_ms: int
     session_timeout_ms: int | None
     address: str | None = None
+    stop_timeout_ms: int | None = None
     finishes: bool = True
     """The argument `finish` of `App.run`."""
 

@@ -11,6 +11,7 @@ from streamkeep.datatypes.defaults import with_defaults
 from streamkeep.producer.arguments import record_size
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
+from streamkeep.streams.engine.calls import Caller
 from streamkeep.streams.engine.columns import Columns, Headers
 from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.store import Backend
@@ -20,6 +21,7 @@ from streamkeep.streams.exact import PREFIX
 from streamkeep.streams.losses import Loss
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_HEADERS_PER_RECORD
 from streamkeep_common.records import FRAME_HEADER_BYTES
 
@@ -49,11 +51,7 @@ class Environment:
     topic_partitions: Mapping[str, int]
     global_tables: Mapping[str, Backend]
     now_ms: Callable[[], int]
-    map_async: Callable[[Callable[[Any], Any], Sequence[Any], int], tuple[list[Any], dict[int, Exception]]]
-    """A function that awaits a coroutine function for each value, up to a concurrency limit.
-
-    It returns the results, and the exceptions by index.
-    """
+    caller: Caller
     on_skipped: Callable[[str], None]
     metrics: Metrics
     wall_clock_ms: Callable[[], int]
@@ -102,6 +100,8 @@ class Context:
     backends: Mapping[str, Backend]
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
+    failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)
+    """The greatest offset of each input at which a record has failed."""
     losses: dict[str, Loss] = field(default_factory=dict)
     """The task's "late" and "skipped" records, and its "dead letters"."""
 
@@ -137,6 +137,8 @@ class Context:
             key, value = keys[row], _readable(values[row], decode)
             facts |= {"topic": topic, "partition": str(partition), "offset": str(offsets[row])}
             place = f"{topic}-{partition} at offset {offsets[row]}"
+            name = batch.origin.topic_partition
+            self.failed_offsets[name] = max(int(offsets[row]), self.failed_offsets.get(name, -1))
         description = f"step '{step}' failed on {place}: {facts['type']}: {facts['message']}"
         options = self.environment.options
         if options.errors == "stop":

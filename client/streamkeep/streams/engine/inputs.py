@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import accumulate
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -16,10 +18,12 @@ from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.aggregation import AggregateTable
 from streamkeep.streams.engine.columns import Columns, Origin, map_column
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.messages import (
     Message,
     PartialChunk,
     RecordChunk,
+    Row,
     SenderWatermark,
     decode_message,
 )
@@ -34,6 +38,7 @@ from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
 _MAX_CONCATENATED_RECORDS = 500
+_MAX_JOINED_ROWS = 4_000
 
 
 class Input(Operator, ABC):
@@ -47,6 +52,18 @@ class Input(Operator, ABC):
         """The offset after the last fetched record."""
         self.has_more = True
         """Whether the partition may have records that have not been fetched yet."""
+        self.limit = sys.maxsize
+        """The most records that `process` takes at once, if it can split them."""
+        self.taken = 0
+        """The size of the slice that `process` has taken since the last `resize`."""
+
+    def resize(self, load: float) -> None:
+        """Adapt `limit`, given that the last slice was `load` times as much work as a slice should be."""
+        if self.taken and load > 1:
+            self.limit = max(1, int(self.taken / load))
+        elif self.taken:
+            self.limit = max(self.limit, int(self.taken / max(load, 0.5)))
+        self.taken = 0
 
     @property
     @abstractmethod
@@ -87,6 +104,8 @@ class Source(Input):
 
         This helps a later `map_async` or `map_batches` step, which works on one batch at a time.
         """
+        self.calling: Sequence[MapAsync] = ()
+        """The steps whose pending records count as unread, from upstream to downstream."""
         self._head: Columns | None = None
         """The first queued batch in decoded form, or None until it is decoded.
 
@@ -99,7 +118,16 @@ class Source(Input):
 
     @property
     def position(self) -> int:
+        if self.calling and (pending := self._first_pending()):
+            return pending[0]
         return int(self.queue[0].offsets[self._done]) if self.queue else self.fetched
+
+    @property
+    def time_at_position(self) -> int:
+        return pending[1] if (pending := self._first_pending()) else self.time
+
+    def _first_pending(self) -> tuple[int, int] | None:
+        return next((each.first_pending() for each in reversed(self.calling) if each.pending), None)
 
     def add(self, batch: ConsumedBatch) -> None:
         is_tail_free = len(self.queue) > (0 if self._head is None else 1)
@@ -119,17 +147,19 @@ class Source(Input):
     def process(self, latest: int) -> None:
         head = self._decoded()
         watermarks = head.watermarks or head.times
-        indexes: Sequence[int] = range(self._done, bisect_right(watermarks, latest, self._done + 1))
+        end = min(bisect_right(watermarks, latest, self._done + 1), self._done + self.limit)
+        indexes: Sequence[int] = range(self._done, end)
+        self.taken = len(indexes)
         self.context.environment.metrics.read += len(indexes)
         self.time, self.silent_ms, self._done = watermarks[indexes[-1]], 0, indexes[-1] + 1
+        if self._done == len(head):
+            self.queue.popleft()
+            self._head, self._done = None, 0
         if self._dropped:
             for index in indexes:
                 if (error := self._dropped.get(index)) is not None:
                     self.fail(head, index, error)
             indexes = [index for index in indexes if index not in self._dropped]
-        if self._done == len(head):
-            self.queue.popleft()
-            self._head, self._done = None, 0
         self.emit(head if len(indexes) == len(head) else head.take(indexes))
         self.emit_watermark(Watermark(self.time))
 
@@ -264,7 +294,7 @@ class Receiver(Input):
         offset, message, _ = self.queue.popleft()
         match message:
             case RecordChunk(rows):
-                self.emit(self.decode_rows(rows, (self.topic_partition, offset)))
+                self.emit(self._with_next_chunks(rows, offset))
             case PartialChunk(starts, keys, records, times, data):
                 ((reader, _),) = self.outputs
                 # Partial aggregates from before `expire_after` was added bypass the ordering buffer.
@@ -283,6 +313,16 @@ class Receiver(Input):
                     )
                 self.receive_watermark(Watermark(time, idle), sender)
 
+    def _with_next_chunks(self, rows: list[Row], offset: int) -> Columns:
+        """Decode a chunk of records, together with as many of those right after it as `limit` allows."""
+        offsets, limit = [offset] * len(rows), min(self.limit, _MAX_JOINED_ROWS)
+        while self.queue and len(rows) < limit and isinstance(self.queue[0][1], RecordChunk):
+            offset, chunk, _ = self.queue.popleft()
+            rows += chunk.rows
+            offsets += [offset] * len(chunk.rows)
+        self.taken = len(rows)
+        return self.decode_rows(rows, (self.topic_partition, offsets))
+
     def _read(self, decode: Callable[[bytes], Any], data: bytes, offset: int) -> Any:
         try:
             return decode(data)
@@ -295,5 +335,5 @@ class Receiver(Input):
 
 def _latest(message: Message) -> int:
     if isinstance(message, RecordChunk):
-        return max(row[3] for row in message.rows)
+        return int(max(map(itemgetter(3), message.rows)))
     return message.time if isinstance(message, SenderWatermark) else max(message.times)

@@ -218,16 +218,16 @@ class Operator:
         headers = batch.headers or [()] * len(batch)
         return list(zip(keys, batch.values, batch.times, self.watermarks(batch), headers, strict=True))
 
-    def decode_rows(self, rows: Sequence[Row], place: tuple[TopicPartition, int] | None = None) -> Columns:
-        """Deserialize rows from `encode_rows` into a batch. `place` is the partition and offset that they
+    def decode_rows(
+        self, rows: Sequence[Row], place: tuple[TopicPartition, Sequence[int]] | None = None
+    ) -> Columns:
+        """Deserialize rows from `encode_rows` into a batch. `place` is the partition and offsets that they
         came from."""
         batch = columns_of(rows)
         if not any(batch.headers or ()):
             batch.headers = None
         if place is not None:
-            batch.origin = Origin(
-                place[0], [place[1]] * len(batch), batch.keys, batch.values, self.step.value.decode
-            )
+            batch.origin = Origin(*place, batch.keys, batch.values, self.step.value.decode)
         batch, keys = self.apply(self.step.key.decode, batch, batch.keys)
         decode = skipping_none(self.step.value.decode)
         batch, values = self.apply(decode, batch.with_keys(keys), batch.values)

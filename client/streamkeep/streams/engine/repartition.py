@@ -29,6 +29,8 @@ from streamkeep_common.partitioning import KeyHashes
 
 _HASHES = KeyHashes()
 _MAX_IRREGULAR_KEYS = 10_000
+_CHUNK_RECORDS = 32
+"""A reader can commit only between chunks, however slow its functions are."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class Sender(Operator):
         self._partitions = context.environment.topic_partitions[step.topic]
         self._rows: list[list[Any]] = [[] for _ in range(self._partitions)]
         self._watermark: Watermark | None = None
+        self._make_chunk: Callable[[list[Any]], Message] = RecordChunk
 
     def receive(self, batch: Columns, _side: int) -> None:
         for row in self.encode_rows(batch):
@@ -73,20 +76,19 @@ class Sender(Operator):
             if self._watermark
             else []
         )
-        self._write(self._chunk, *watermarks)
+        self._write(self._make_chunk, *watermarks)
         self._watermark = None
 
     def _write(self, make_chunk: Callable[[list[Any]], Message], *watermarks: bytes) -> None:
         for partition, rows in enumerate(self._rows):
-            chunks = [data for _, data in encode_chunks(rows, make_chunk)] if rows else []
+            size = _CHUNK_RECORDS if make_chunk is RecordChunk else max(1, len(rows))
+            parts = (rows[start : start + size] for start in range(0, len(rows), size))
+            chunks = [data for part in parts for _, data in encode_chunks(part, make_chunk)]
             if chunks or watermarks:
                 self.context.internal.append(
                     Write(self.step.topic, None, [*chunks, *watermarks], partition=partition)
                 )
             rows.clear()
-
-    def _chunk(self, rows: list[Any]) -> Message:
-        return RecordChunk(rows)
 
 
 class CombiningSender(Sender):
@@ -109,6 +111,7 @@ class CombiningSender(Sender):
         self._needs_records = False
         """Whether the last call of the reducer has deleted the state or met an unexpected type."""
         self._states = step.config.states_codec()
+        self._make_chunk = self._chunk
         self._partials: dict[tuple[int, bytes], tuple[int, int, Any]] = {}
         self._singly: set[bytes] = set()
         """The keys whose records are sent individually at the next commit."""

@@ -129,16 +129,6 @@ class Branch(Operator):
         self.emit(mine.with_values([value for _, value in mine.values]))
 
 
-class MapAsync(Operator):
-    """Implements `map_async`. `step.config` is the coroutine function and the limit on concurrent calls."""
-
-    def receive(self, batch: Columns, _side: int) -> None:
-        function, concurrency = self.step.config
-        outcome = self.context.environment.map_async(function, batch.values, concurrency)
-        batch, values = self.without_unrun(*self.without_failed(batch, *outcome))
-        self.emit(batch.with_values(values))
-
-
 class MapBatches(Operator):
     """Implements `map_batches`. If the function raises, each record is retried alone to find those at
     fault."""

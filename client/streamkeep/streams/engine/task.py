@@ -12,10 +12,11 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Context, Environment, Write
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.joins import TableLookup
+from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
-from streamkeep.streams.engine.stateless import MapAsync, MapBatches
+from streamkeep.streams.engine.stateless import MapBatches
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
@@ -122,7 +123,7 @@ class Task:
         }
         self.processes = [each for each in self._stateful if isinstance(each, ProcessOperator)]
         self._windows = [each for each in self._stateful if isinstance(each, FixedWindows)]
-        self._interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
+        self.interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
         for step in (each for each in spec.steps if each.operator in (MapAsync, MapBatches)):
             feeding = set(step.upstream(within_task=True))
             for source in self.sources:
@@ -148,7 +149,7 @@ class Task:
         ready = self._tables_to_read_first(ready) or ready
         if len(ready) == 1:
             ready[0].process(END_OF_TIME)
-        elif self._interleaves:
+        elif self.interleaves:
             (_, first), (time, second), *_ = sorted((each.span()[0], rank) for rank, each in enumerate(ready))
             ready[first].process(time if first < second else time - 1)
         else:
@@ -202,7 +203,7 @@ class Task:
         return [each for each in ready if any(each.step in lookup.table_steps for lookup in self._lookups)]
 
     def _progress(self) -> list[int]:
-        return [each.position for each in self.inputs] + [each.time for each in self.sources]
+        return [each.position for each in self.inputs] + [each.time_at_position for each in self.sources]
 
     def _flush(self) -> Iterator[StateChange]:
         for step, operator in self.operators.items():
@@ -226,7 +227,7 @@ class Task:
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
-                progress.time, progress.silent_ms = each.time, each.silent_ms
+                progress.time, progress.silent_ms = each.time_at_position, each.silent_ms
             offsets[each.topic_partition] = CommittedOffset(
                 each.position, msgspec.json.encode(progress).decode()
             )

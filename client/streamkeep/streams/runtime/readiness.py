@@ -65,11 +65,11 @@ class Readiness:
     def note_commit(self, inputs: Mapping[TopicPartition, Input], ends: Mapping[TopicPartition, int]) -> None:
         """After a commit, mark each table partition whose initial load is complete. The load is complete once
         the task reaches the end offset that the partition had when loading began. `ends` has the current end
-        offsets, where known.
+        offsets, where known, and `inputs` are those that were committed.
         """
         for each, first_end in list(self._loading.items()):
             end = self._loading[each] = ends.get(each) if first_end is None else first_end
-            if end is not None and inputs[each].position >= end:
+            if end is not None and each in inputs and inputs[each].position >= end:
                 del self._loading[each]
 
     def should_check_members(self, now_s: float) -> bool:

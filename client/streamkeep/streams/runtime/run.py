@@ -25,6 +25,7 @@ from streamkeep.streams.runtime.loop_calls import on_loop, only_in_this_process
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
+from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
 from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker
 from streamkeep.streams.topology.graph import Graph
@@ -63,7 +64,7 @@ class Run:
     def __init__(
         self, graph: Graph, options: Options, client: Client, stopping: Event, state: LiveState
     ) -> None:
-        self.metrics = Metrics()
+        self.metrics = Metrics(committed_ms=client.clock.now_ms())
         self._state = state
         self._graph = graph
         self._options = options
@@ -73,7 +74,8 @@ class Run:
         self._tables = {topic: TopicCopy(client, topic, key) for topic, key in graph.global_topics.items()}
         self._followed: list[TopicCopy] = []
         self._directory = StateDirectory(options, RealDisk(), self._client.clock.now_ms)
-        self._async_calls = AsyncCalls()
+        self._async_calls = AsyncCalls(self.metrics, client.rng)
+        self._stop_timeout = StopTimeout(stopping, options.stop_timeout_ms)
         self._was_signalled = False
         self._warned_s = float("-inf")
 
@@ -84,10 +86,18 @@ class Run:
             ExitStack() as resources,
             closing(self._directory),
             closing(self._async_calls),
+            self._stop_timeout.watching(),
         ):
             resources.callback(on_loop, self._client.close)
             try:
                 is_finished = self._run(resources, to_end=to_end)
+            except CallsOverdue:
+                is_finished = False
+                _logger.warning(
+                    "'%s' has cancelled the calls that outlasted its stop_timeout; "
+                    "their records are not committed, and its next run reads them again",
+                    self._graph.app,
+                )
             except AbandonedError:
                 is_finished = False
                 _logger.warning(
@@ -147,18 +157,21 @@ class Run:
 
     def _serve(self, session: Session, ending: Ending | None) -> bool:
         """Process records, and return True if this process has done its part of a bounded run."""
-        worker = Worker(session, None if ending is None else ending.ends, self._state, self._waits)
+        worker = Worker(
+            session, None if ending is None else ending.ends, self._state, self._waits, self._stop_timeout
+        )
         is_done = False
         try:
             self._waits.wait_for(worker.start)
-            while not (
-                self._stopping.is_set() or (is_done := ending is not None and ending.may_leave(worker))
-            ):
-                for table in self._followed:
-                    table.check()
-                worker.resend_watermarks()
-                worker.run_once()
-            worker.commit()
+            with self._stop_timeout.enforced():
+                while not (
+                    self._stopping.is_set() or (is_done := ending is not None and ending.may_leave(worker))
+                ):
+                    for table in self._followed:
+                        table.check()
+                    worker.resend_watermarks()
+                    worker.run_once()
+                worker.commit()
             on_loop(session.purge)
         except RestoreFailed as failed:
             raise failed.error from None
@@ -174,7 +187,7 @@ class Run:
             deployment.layout.topic_partitions,
             {topic: table.rows for topic, table in self._tables.items()},
             self._client.clock.now_ms,
-            self._async_calls.map,
+            self._async_calls,
             self._warn_of_skipped,
             self.metrics,
             self._client.clock.now_ms,

@@ -3,30 +3,43 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import ExitStack
+from functools import partial
+from typing import Any, TypeVar
 
 from streamkeep.consumer.group.holdings import Kind, Notice
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
-from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.errors import ProcessingError, TopologyError
 from streamkeep.streams.runtime.deletions import watch_inputs
 from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
 from streamkeep.streams.runtime.live_state import LiveState, Published
-from streamkeep.streams.runtime.loop_calls import on_loop
+from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
+from streamkeep.streams.runtime.paced_task import PacedTask
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
-from streamkeep.streams.runtime.session import Session
-from streamkeep.streams.runtime.stopping import Stopping
+from streamkeep.streams.runtime.salvage import Offsets, commit_up_to_failure, read_again
+from streamkeep.streams.runtime.session import Restored, Session
+from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
+from streamkeep.streams.runtime.stopping import AbandonedError, Stopping
+from streamkeep.streams.runtime.turns import Turns
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnknownMemberError
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, UnknownMemberError
 from streamkeep_common.tasks import cancel_and_wait, start_task
+
+T = TypeVar("T")
+
+_logger = get_logger(__name__)
 
 _TURN_S = 0.05
 """The longest wait for records in a poll, and roughly the longest time spent processing between two polls."""
+_REQUEST_CHECK_S = 0.002
 _RESTORE_POLL_S = 0.005
 _MAX_RESEND_INTERVAL_MS = 500
 _MAX_POSTPONEMENT_S = 1.0
@@ -59,6 +72,7 @@ class Worker:
         ends: Mapping[TopicPartition, int] | None,
         state: LiveState,
         stopping: Stopping,
+        stop_timeout: StopTimeout,
     ) -> None:
         self.session = session
         self.layout = session.deployment.layout
@@ -78,7 +92,10 @@ class Worker:
         self._timed = {
             each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
         }
-        self._turns: deque[Task] = deque()
+        self._stop_timeout = stop_timeout
+        self._turns = Turns(self._environment.caller, self._now_s)
+        self._restored: dict[TaskSpec, Restored] = {}
+        self._committed: dict[TopicPartition, CommittedOffset] = {}
         self._is_busy = False
         self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
 
@@ -98,19 +115,17 @@ class Worker:
         if self.restoring:
             self._start_restored()
         wanted = {name for name, each in self.inputs.items() if not each.queue and not self._has_ended(each)}
-        wait_s = 0 if self._is_busy else _RESTORE_POLL_S if self.restoring else _TURN_S
+        is_busy = self._is_busy or self._turns.has_calls()
+        wait_s = 0 if is_busy else _RESTORE_POLL_S if self.restoring else _TURN_S
         polled = on_loop(poll, self.session.member, wanted, wait_s)
         if polled.notice is not None:
             self._rebalance(polled.notice)
             return
         self._feed(polled)
+        self._measure_lag()  # Also before processing, since a function may hang.
         self._process()
-        self._environment.metrics.lag = sum(
-            max(0, end - self.inputs[name].position) for name, end in self._source_ends.items()
-        )
-        if self._now_s() >= (self._commit_due_s if self.is_caught_up() else self._busy_commit_due_s):
-            self.commit()
-            self._readiness.note_commit(self.inputs, self._source_ends)
+        self._measure_lag()
+        self._commit_if_due()
         self._readiness.is_joining = self.session.member.expects_partitions or not self._assigned.issuperset(
             polled.positions
         )
@@ -119,20 +134,48 @@ class Worker:
             self._readiness.loading_joins.remove(topic)
         self._publish()
         if self._readiness.should_check_members(now_s := self._now_s()):
-            members = on_loop(self.session.deployment.registry.members)
+            members = self._request(self.session.deployment.registry.members)
             others = [each for each in members if each.member_id != self.session.member.identity().member_id]
             self._readiness.note_members(others, now_s)
 
     def commit(self) -> None:
-        """Commit the output, state and offsets of all tasks, unless nothing has changed."""
+        """Wait for the calls that are under way, and commit the output, state and offsets of all tasks."""
+        self._finish_calls(list(self.tasks.values()))
+
+    def _finish_calls(self, tasks: Collection[Task]) -> None:
+        while any(self._turns.paced[task].pending for task in tasks):
+            self._process(reads=False)
+            self._commit_if_due()
+        self._commit_completed()
+
+    def _commit_if_due(self) -> None:
+        due_s = self._busy_commit_due_s if self._has_input() else self._commit_due_s
+        if self._now_s() >= due_s or self._turns.awaits_commit():
+            self._commit_completed()
+
+    def _commit_completed(self) -> None:
+        """Commit the tasks whose calls allow it."""
+        ready, metrics = self._turns.committable(), self._environment.metrics
+        with self._stop_timeout.enforced(is_on=False):
+            has_committed = self._commit_tasks([each.task for each in ready])
+        for each in ready:
+            each.note_commit()
+        inputs = {each.topic_partition for paced in ready for each in paced.task.inputs}
+        self._readiness.note_commit({name: self.inputs[name] for name in inputs}, self._source_ends)
+        if has_committed or not (self._readiness.is_joining or self.restoring or self._has_input()):
+            metrics.committed_ms = self._environment.now_ms() - round(self._turns.longest_wait_s() * 1_000)
+
+    def _commit_tasks(self, tasks: Collection[Task]) -> bool:
+        """Return False if nothing has changed."""
         began_s, commit = self._now_s(), Commit()
-        for task in self.tasks.values():
+        for task in tasks:
             task.prepare(commit)
         if (misplaced := self._state.misplaced_keys) is not None and misplaced.has_news:
             on_loop(misplaced.share)  # Before the commit, which lets queries expect the key.
         if not commit.offsets:
-            return
-        offsets = on_loop(self.session.commit, commit)
+            return False
+        offsets = self._request(partial(self.session.commit, commit))
+        self._committed |= commit.offsets
         with self._state.lock:
             for change, offset in zip(commit.state, offsets, strict=True):
                 change.apply(offset)
@@ -141,6 +184,13 @@ class Worker:
         self._commit_due_s = began_s + self._environment.options.commit_interval_ms / 1_000
         postponed_s = now_s + min(_MAX_POSTPONEMENT_S, _WORK_PER_COMMIT * (now_s - began_s))
         self._busy_commit_due_s = max(self._commit_due_s, postponed_s)
+        return True
+
+    def _request(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Wait for the cluster. Calls continue meanwhile, or they would time out whenever it is slow."""
+        if not self._turns.has_calls():
+            return on_loop(work)
+        return on_loop_while(partial(self._environment.caller.wait, _REQUEST_CHECK_S), work)
 
     def resend_watermarks(self) -> None:
         """Periodically re-emit the watermark of each source partition that has nothing left to read. This
@@ -154,7 +204,9 @@ class Worker:
         if elapsed_ms < interval_ms:
             return
         self._resent_s += elapsed_ms / 1_000
-        sources = (each for task in self.tasks.values() for each in task.sources)
+        # Repeating timers could otherwise start calls forever, and keep a held task from committing.
+        tasks = (task for task, paced in self._turns.paced.items() if not (paced.is_held and task.processes))
+        sources = (each for task in tasks for each in task.sources)
         drained = [each for each in sources if each.step in self._timed and not (each.queue or each.has_more)]
         if self._ends is not None:  # With until="end", the wall clock never advances event time.
             may_idle = self._environment.options.finishes or idle_after_ms is not None
@@ -163,13 +215,21 @@ class Worker:
         elif drained:
             # Ask the leaders for end offsets, to tell an idle partition from a broken connection.
             # The elapsed time is capped, so that a long pause of this process does not count as idleness.
-            ends = on_loop(self.session.probe_ends, [each.topic_partition for each in drained])
+            ends = self._request(partial(self.session.probe_ends, [each.topic_partition for each in drained]))
             for source in drained:
                 if ends.get(source.topic_partition) == source.fetched:
                     source.advance_idle_time(min(elapsed_ms, 2 * _MAX_RESEND_INTERVAL_MS))
 
     def is_caught_up(self) -> bool:
-        return not any(each.queue or each.has_more for each in self.inputs.values())
+        return not (self._has_input() or self._turns.has_calls())
+
+    def _has_input(self) -> bool:
+        return any(each.queue or each.has_more for each in self.inputs.values())
+
+    def _measure_lag(self) -> None:
+        self._environment.metrics.lag = sum(
+            max(0, end - self.inputs[name].position) for name, end in self._source_ends.items()
+        )
 
     def close(self) -> None:
         """Drop all tasks without committing."""
@@ -192,22 +252,60 @@ class Worker:
             if isinstance(each, Source) and (name in ends or lag is not None):
                 self._source_ends[name] = ends.get(name, position + (lag or 0))
 
-    def _process(self) -> None:
-        """Let the tasks take turns at processing one batch each, until none has work or `_TURN_S` has passed.
-        The next call continues the rotation where this one stopped.
-        """
-        deadline_s, waiting = self._now_s() + _TURN_S, 0
-        while waiting < len(self._turns) and self._now_s() < deadline_s:
-            waiting = 0 if self._turns[0].step() else waiting + 1
-            self._turns.rotate()
-        self._is_busy = waiting < len(self._turns)
-        if self._ends is None:  # A repeating timer could keep a bounded run from ending.
-            for task in list(self._turns):
-                task.fire_wall_timers()
+    def _process(self, *, reads: bool = True) -> None:
+        """Let the tasks work for one turn. If that ends the run, commit what is complete first."""
+        try:
+            if reads and self._ends is None:  # A repeating timer could keep a bounded run from ending.
+                self._turns.fire_wall_timers()
+            self._is_busy = self._turns.run(_TURN_S, reads=reads)
+            if self._turns.has_calls():
+                self._stop_timeout.check()
+        except CallsOverdue:
+            self._salvage(None)
+            raise
+        except ProcessingError:
+            if (earlier := self._salvage(self._turns.failed())) is not None:
+                raise earlier from earlier.__cause__
+            raise
         if self._environment.options.guarantee == "at_least_once":
             results = [write for task in self.tasks.values() for write in task.take_results()]
             if results:
-                on_loop(self.session.write_ahead, results)
+                self._request(partial(self.session.write_ahead, results))
+
+    def _salvage(self, failed: PacedTask | None) -> ProcessingError | None:
+        """Commit all work before a failed or cancelled call. Return the error of an earlier record, if one
+        fails on the way.
+        """
+        self._turns.cancel_calls()
+
+        def read(starts: Offsets, ends: Offsets) -> list[ConsumedBatch]:
+            return self._stopping.wait_for(read_again, self.session.client, starts, ends)
+
+        try:
+            self._commit_completed()
+            if failed is not None and self._environment.options.errors == "stop":
+                restart = partial(self._restart, failed.task)
+                return commit_up_to_failure(failed.task, failed.completed, restart, read, self._commit_tasks)
+        except (StreamkeepError, AbandonedError) as error:
+            _logger.warning(
+                "the records before the one at which '%s' stops may not all be committed: %s",
+                self._environment.options.name,
+                str(error) or "it was told to stop",
+            )
+        return None
+
+    def _restart(self, task: Task) -> Task:
+        """Return a new task that begins at the last commit of `task`, and shares its stores."""
+        spec = next(spec for spec, each in self.tasks.items() if each is task)
+        offsets = {each: self._committed[each] for each in spec.inputs}
+        return self._new_task(spec, self._restored[spec]._replace(offsets=offsets))
+
+    def _new_task(self, spec: TaskSpec, restored: Restored) -> Task:
+        self._restored[spec] = restored
+        self._committed |= restored.offsets
+        return Task(
+            spec, self._environment, restored.backends, restored.offsets, is_committed=restored.is_committed
+        )
 
     def _has_ended(self, each: Input) -> bool:
         end = (self._ends or {}).get(each.topic_partition)
@@ -219,9 +317,11 @@ class Worker:
         if notice.kind is Kind.LOST:
             raise UnknownMemberError("the group has reassigned this process's tasks")
         if notice.kind is Kind.REVOKED:
-            self.commit()
+            revoked = set(notice.partitions)
+            self._finish_calls([task for spec, task in self.tasks.items() if revoked & set(spec.inputs)])
             self._assigned.difference_update(notice.partitions)
-            on_loop(self.session.client.metadata.learn, notice.partitions, force=True)  # Was one deleted?
+            # One of them may have been deleted.
+            self._request(partial(self.session.client.metadata.learn, notice.partitions, force=True))
         else:
             self._assigned.update(notice.partitions)
             self._stopping.wait_for(self.session.advertise)
@@ -242,12 +342,7 @@ class Worker:
         with ExitStack() as unowned:
             for backend in (each for restored in ready.values() for each in restored.backends.values()):
                 unowned.callback(backend.close)
-            started = {
-                spec: Task(
-                    spec, self._environment, each.backends, each.offsets, is_committed=each.is_committed
-                )
-                for spec, each in ready.items()
-            }
+            started = {spec: self._new_task(spec, each) for spec, each in ready.items()}
             unowned.pop_all()
         if started:
             self.restoring = [spec for spec in self.restoring if spec not in started]
@@ -277,6 +372,7 @@ class Worker:
         self._publish()
         for spec in before.keys() - tasks.keys():
             before[spec].close()
+            del self._restored[spec]
         self.inputs = {each.topic_partition: each for task in tasks.values() for each in task.inputs}
-        self._turns = deque(tasks.values())
+        self._turns.set_tasks(tasks.values())
         self._environment.metrics.tasks, self._environment.metrics.restoring = len(tasks), len(self.restoring)
