@@ -12,7 +12,7 @@ from documents import ROOT, keep
 
 DEPLOY = ROOT / "deploy"
 CHART = DEPLOY / "helm" / "streamkeep"
-SHARED = ("monitoring/alerts.yaml", "k8s/overlays/production/read_zone.py")
+SHARED = ("monitoring/alerts.yaml", "monitoring/backup-alerts.yaml", "k8s/overlays/production/read_zone.py")
 
 HEAD = """\
 # Values of the Helm chart

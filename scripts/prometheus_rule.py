@@ -1,4 +1,4 @@
-"""Write deploy/monitoring/prometheus-rule.yaml from alerts.yaml beside it, or check that it is fresh
+"""Write the alerts in deploy/monitoring as rules for the Prometheus operator, or check that those are fresh
 (`--check`)."""
 
 from __future__ import annotations
@@ -10,24 +10,27 @@ from documents import ROOT, keep
 FOLDER = ROOT / "deploy" / "monitoring"
 
 HEAD = """\
-# alerts.yaml for the Prometheus operator. Written by `make docs`: do not edit.
+# {prefix}alerts.yaml for the Prometheus operator. Written by `make docs`: do not edit.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: streamkeep
+  name: {prefix}streamkeep
   namespace: streamkeep
 spec:
 """
 
 
-def document() -> str:
-    lines = (FOLDER / "alerts.yaml").read_text(encoding="utf-8").splitlines()
+def document(prefix: str) -> str:
+    lines = (FOLDER / f"{prefix}alerts.yaml").read_text(encoding="utf-8").splitlines()
     rules = [f"  {line}" if line else "" for line in lines if not line.startswith("#")]
-    return HEAD + "\n".join(rules) + "\n"
+    return HEAD.format(prefix=prefix) + "\n".join(rules) + "\n"
 
 
 def main() -> int:
-    return keep(FOLDER / "prometheus-rule.yaml", document(), description=__doc__)
+    return max(
+        keep(FOLDER / f"{prefix}prometheus-rule.yaml", document(prefix), description=__doc__)
+        for prefix in ("", "backup-")
+    )
 
 
 if __name__ == "__main__":

@@ -225,6 +225,21 @@ spec:
       for: 15m
       labels: {severity: warning}
       annotations: {summary: "group {{ $labels.group }} is {{ $value | humanize }} records behind in {{ $labels.topic }}, and the lag is growing"}
+    - alert: StreamkeepGroupNearRetention
+      expr: max by (namespace, group, topic) (streamkeep_group_retention_used_ratio) > 0.5
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "records of {{ $labels.topic }} that {{ $labels.group }} has not read have used {{ $value | humanizePercentage }} of their retention"}
+    - alert: StreamkeepGroupHoldsRecords
+      expr: sum by (namespace, group, topic) (streamkeep_retained_for_bytes) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $labels.group }} keeps {{ $value | humanize1024 }}B of {{ $labels.topic }} beyond retention"}
+    - alert: StreamkeepRetainForUnmatched
+      expr: max by (namespace, group, topic) (streamkeep_retain_for_unmatched) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $labels.topic }} keeps every record for {{ $labels.group }}, but no such group has read it"}
     - alert: StreamkeepGroupLagsOmitted
       expr: sum by (namespace) (streamkeep_group_lags_omitted) > 0
       for: 15m

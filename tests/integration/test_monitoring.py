@@ -78,6 +78,8 @@ async def test_every_metric_that_is_named_is_exported_by_a_secured_cluster_and_a
             async with Prometheus(tmp_path, targets) as prometheus:
                 for query in dashboard_queries():
                     await prometheus.until_data(query)
+                for name in ("retained_for_bytes", "retain_for_unmatched", "group_retention_used_ratio"):
+                    await prometheus.until_data(f"streamkeep_{name} > 0")
                 names = await prometheus.metric_names() | mirror_metrics()
                 for path in TEXTS:
                     missing = set(SERIES.findall(path.read_text())) - NOT_METRICS - names
@@ -90,7 +92,9 @@ async def test_every_metric_that_is_named_is_exported_by_a_secured_cluster_and_a
 
 
 async def _leave_a_group_behind(client):
-    await Admin(client).create_topic("orders", partitions=2, replication_factor=2)
+    await Admin(client).create_topic(
+        "orders", partitions=2, replication_factor=2, settings={"retain_for": "q,absent", "retention_ms": 1}
+    )
     await write_and_read(client, "orders")
     await Admin(client).create_queue("q", "orders")
     async with Consumer(client, group="g") as consumer:

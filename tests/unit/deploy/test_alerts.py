@@ -15,6 +15,7 @@ import yaml
 from tests.unit.deploy.manifests import ROOT
 
 ALERTS = ROOT / "deploy" / "monitoring" / "alerts.yaml"
+BACKUP_ALERTS = ALERTS.with_name("backup-alerts.yaml")
 RUNBOOK = ROOT / "deploy" / "RUNBOOK.md"
 LABELS = 'namespace="n", instance="i"'
 GROUP = f'{LABELS}, group="g"'
@@ -115,6 +116,9 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepObjectUnreadable": {f"streamkeep_tier_unreadable_partitions{{{LABELS}}}": "1"},
     "StreamkeepSweepStopped": {f"streamkeep_tier_blocked_sweeps{{{LABELS}}}": "1"},
     "StreamkeepBackupOld": {f"streamkeep_backup_last_success_timestamp_seconds{{{LABELS}}}": str(-2 * DAY_S)},
+    "StreamkeepGroupNearRetention": {f'streamkeep_group_retention_used_ratio{{{GROUP}, topic="t"}}': "0.6"},
+    "StreamkeepGroupHoldsRecords": {f'streamkeep_retained_for_bytes{{{GROUP}, topic="t"}}': "4096"},
+    "StreamkeepRetainForUnmatched": {f'streamkeep_retain_for_unmatched{{{GROUP}, topic="t"}}': "1"},
     "StreamkeepDeletionHeld": {f"streamkeep_deletion_held_partitions{{{LABELS}}}": "6"},
     "StreamkeepCertificateExpiresSoon": {EXPIRY: str(13 * DAY_S)},
     "StreamkeepCertificateAboutToExpire": {EXPIRY: str(DAY_S)},
@@ -136,14 +140,14 @@ PATTERNS = {
 }
 
 
-def rules() -> dict[str, dict[str, Any]]:
-    groups = yaml.safe_load(ALERTS.read_text())["groups"]
+def rules(file: Path = ALERTS) -> dict[str, dict[str, Any]]:
+    groups = yaml.safe_load(file.read_text())["groups"]
     return {rule["alert"]: rule for group in groups for rule in group["rules"]}
 
 
 def test_each_alert_has_its_row_in_the_runbook() -> None:
     rows = set(re.findall(r"^\| \*\*(Streamkeep\w+)\*\*", RUNBOOK.read_text(), re.MULTILINE))
-    assert rows == set(rules()) == set(BAD)
+    assert rows == {*rules(), *rules(BACKUP_ALERTS)} and set(rules()) == set(BAD)
 
 
 def scenario(series, expression, expected):
@@ -161,13 +165,13 @@ def only_firing(series, *alerts):
     return scenario(series, 'group by (alertname) (ALERTS{alertstate="firing"})', expected)
 
 
-def check(folder, scenarios, interval="1m"):
+def check(folder, scenarios, interval="1m", alerts=ALERTS):
     promtool = shutil.which("promtool")
     if promtool is None:
         pytest.skip("needs promtool (Debian: apt install prometheus)")
     file = folder / "test.yaml"
     file.write_text(
-        json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": interval, "tests": scenarios})
+        json.dumps({"rule_files": [str(alerts)], "evaluation_interval": interval, "tests": scenarios})
     )
     done = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -288,3 +292,14 @@ def test_a_queue_falls_behind_by_its_backlog_and_not_by_the_jobs_after_a_later_o
 
     healthy, behind = with_backlog(f"0x{MINUTES}"), with_backlog(PATTERNS["large and rising"])
     check(tmp_path, [only_firing(healthy), only_firing(behind, "GroupFallingBehind")])
+
+
+def test_backups_that_never_succeed_fire_after_a_day_although_the_brokers_restart(tmp_path):
+    def after(time, values, *alerts):
+        test = only_firing({f"streamkeep_backup_last_success_timestamp_seconds{{{LABELS}}}": values}, *alerts)
+        test["promql_expr_test"][0]["eval_time"] = time
+        return test
+
+    never, once = "0x600 stale _x20 0x1200", "0x600 36000x1200"
+    scenarios = [after("25h", never), after("27h", never, "BackupMissing"), after("27h", once)]
+    check(tmp_path, scenarios, alerts=BACKUP_ALERTS)

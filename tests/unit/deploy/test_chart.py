@@ -528,3 +528,20 @@ def test_the_guides_examples_are_valid_values():
     assert examples
     for text in examples:
         release(yaml.safe_load(text))
+
+
+@pytest.mark.parametrize("is_enabled", [False, True])
+def test_only_a_release_with_backups_is_alerted_that_it_has_none(is_enabled):
+    values = {
+        "monitoring": {"enabled": True, "alerts": {"StreamkeepBackupMissing": {"for": "3h"}}},
+        "tier": {"enabled": True, "url": "s3://archive/prod"},
+        "backup": {"enabled": is_enabled},
+    }
+    (rules,) = of_kind(release(values), "PrometheusRule")
+    waits = {rule["alert"]: rule.get("for") for group in rules["spec"]["groups"] for rule in group["rules"]}
+    assert waits.get("StreamkeepBackupMissing") == ("3h" if is_enabled else None)
+
+
+def test_a_topic_names_the_readers_that_its_retention_waits_for():
+    values = {"topics": [{"name": "orders", "settings": {"retain_for": "billing,connect.lake"}}]}
+    assert "billing,connect.lake" in str(plan_of(values))

@@ -14,6 +14,10 @@ spec:
 ---
 {{- $groups := ($.Files.Get "files/alerts.yaml" | fromYaml).groups }}
 {{- $known := list }}
+{{- range ($.Files.Get "files/backup-alerts.yaml" | fromYaml).groups }}
+{{- range .rules }}{{ $known = append $known .alert }}{{ end }}
+{{- if $.Values.backup.enabled }}{{ $groups = append $groups . }}{{ end }}
+{{- end }}
 {{- range $group := $groups }}
 {{- $rules := list }}
 {{- range .rules }}
