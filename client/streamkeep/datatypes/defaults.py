@@ -13,8 +13,8 @@ from copy import copy
 from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import lru_cache
 from inspect import ismemberdescriptor
-from itertools import chain
-from operator import is_, methodcaller
+from itertools import chain, repeat
+from operator import attrgetter, contains, is_, methodcaller
 from typing import Any, get_type_hints
 
 import msgspec
@@ -79,11 +79,12 @@ def _lack_defaults(values: Sequence[Any]) -> bool:
         kinds: set[Any] = set(map(type, values))
         below: list[Any] = []
         for kind in kinds:
-            if (parts_of := _reader(kind)) is not None:
+            if _reader(kind) is not None:
                 group = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
-                if (names := class_defaults(kind)) and any(not vars(each).keys() >= names for each in group):
-                    return True
-                below += chain.from_iterable(map(parts_of, group))
+                for name in class_defaults(kind):
+                    if not all(map(contains, map(vars, group), repeat(name))):
+                        return True
+                below += _parts(kind, group)
         values = below
     return False
 
@@ -106,22 +107,42 @@ def _reader(kind: Any) -> Callable[[Any], Iterable[Any]] | None:
     if issubclass(kind, msgspec.Struct):
         return astuple
     names = _field_names(kind)
-    return (lambda record: [getattr(record, name, None) for name in names]) if names else None
+    if len(names) == 1:
+        return lambda record: [getattr(record, names[0])]
+    return attrgetter(*names) if names else None
+
+
+def _parts(kind: Any, values: Sequence[Any]) -> list[Any]:
+    """Return the values within these instances of one class."""
+    try:
+        return list(chain.from_iterable(map(read, values))) if (read := _reader(kind)) else []
+    except AttributeError:  # A field with init=False need not have a value.
+        return [getattr(each, name, None) for each in values for name in _field_names(kind)]
 
 
 def _completed(value: Any) -> Any:
-    kind: Any = type(value)
-    if (parts_of := _reader(kind)) is None:
+    if (kind := type(value)) in _SCALARS:
         return value
-    parts = list(parts_of(value))
+    parts = _parts(kind, [value])
     if not _SCALARS.issuperset(map(type, parts)):
         whole = list(map(_completed, parts))
         if not all(map(is_, whole, parts)):
             value = _with_parts(value, parts, whole)
-    if (names := class_defaults(kind)) and (missing := names.difference(vars(value))):
-        value = copy(value)
-        vars(value).update({name: getattr(value, name) for name in missing})
-    return value
+    return _with_own_defaults(value)
+
+
+def _with_own_defaults(value: Any) -> Any:
+    kind: Any = type(value)
+    if not (names := class_defaults(kind)) or vars(value).keys() >= names:
+        return value
+    # `copy` is slow, so it is only for classes that may keep state elsewhere.
+    is_plain = kind.__new__ is object.__new__ and not hasattr(kind, "__slots__")
+    copied = object.__new__(kind) if is_plain else copy(value)
+    attributes = vars(copied)
+    attributes.update(vars(value))
+    for name in names:
+        attributes[name] = getattr(value, name)
+    return copied
 
 
 def _with_parts(value: Any, old: list[Any], new: list[Any]) -> Any:

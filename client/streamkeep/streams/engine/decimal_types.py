@@ -35,7 +35,9 @@ _MAX_FIELDS = 1_000
 
 def with_decimal_types(batch: Columns, encoded: Sequence[bytes | None]) -> Columns:
     """Add the types of the decimal fields to the headers. `encoded` has the JSON of each value."""
-    if not _QUOTED_NUMBER.search(b"".join(filter(None, encoded))):
+    data = b"".join(filter(None, encoded))
+    # A quoted number is an empty string without its characters, and that is much faster to rule out.
+    if b'""' not in data.translate(None, b"0123456789.eE+-") or not _QUOTED_NUMBER.search(data):
         return batch
     types = list(map(_decimal_fields, batch.values))
     if not any(types):
