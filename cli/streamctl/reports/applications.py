@@ -1,53 +1,48 @@
-"""Finds the Streams applications that have recently left records out of their results."""
+"""The Streams applications of a cluster, and whether they are running."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
-
-from streamctl.reports.problems import Notice, Problem
-from streamctl.text import counted, seconds_text
-from streamkeep import CommittedOffset
-from streamkeep.streams.engine.task import OffsetMetadata
-from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
+from streamctl.reports.table import Table
+from streamkeep._topics.applications import Application, find_applications, read_from
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-
-_FINDINGS = {
-    "late": ("late record", "its log names the step and the remedy"),
-    "skipped": ("skipped record", "its log has the errors"),
-    "dead letters": ("dead letter", "they are in the topic that its errors= names"),
-}
+    from streamkeep_proto.v1.groups_pb2 import GroupInfo
 
 
-async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Problem]:
-    """Return the notices of those applications whose groups the user may describe, running or not."""
-    committed = await cluster.admin.list_group_offsets(names)
-    now_ms = cluster.client.clock.now_ms()
-    found: list[Problem] = [
-        Notice("application", name, f"cannot be checked: {error.message or error}")
-        for name, error in committed.failed.items()
-        if not isinstance(error, UnknownGroupError | AuthorizationFailedError)
-    ]
-    for name, offsets in sorted(committed.succeeded.items()):
-        found += of_application(name, offsets.values(), now_ms)
-    return found
+class ApplicationRow(NamedTuple):
+    """An application. `processes` is None if its group could not be described."""
+
+    app: str
+    state: str
+    processes: int | None
+    inputs: list[str]
 
 
-def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -> Iterator[Notice]:
-    records, last_ms = Counter[str](), Counter[str]()
-    for offset in offsets:
-        with suppress(msgspec.DecodeError):  # An operator or another program has committed it.
-            for kind, loss in msgspec.json.decode(offset.metadata, type=OffsetMetadata).losses.items():
-                if loss.is_recent(now_ms):
-                    records[kind] += loss.records
-                    last_ms[kind] = max(last_ms[kind], min(loss.last_ms, now_ms))
-    for kind, (noun, advice) in _FINDINGS.items():
-        if records[kind]:
-            age = seconds_text((now_ms - last_ms[kind]) / 1_000)
-            yield Notice("application", name, f"{counted(records[kind], noun)}, the last {age} ago; {advice}")
+async def list_applications(cluster: Cluster) -> list[ApplicationRow]:
+    """Return the applications whose topics this user may see, sorted by name."""
+    topics = {each.name for each in await cluster.admin.list_topics()}
+    found = await find_applications(topics, partial(read_from, cluster.client))
+    groups = await cluster.admin.describe_groups([each.name for each in found])
+    return [_row(each, groups[each.name]) for each in found]
+
+
+def _row(application: Application, group: GroupInfo | StreamkeepError) -> ApplicationRow:
+    name, inputs = application.name, sorted(application.inputs)
+    if isinstance(group, UnknownGroupError):
+        return ApplicationRow(name, "stopped", 0, inputs)
+    if isinstance(group, StreamkeepError):
+        return ApplicationRow(name, "unknown", None, inputs)
+    return ApplicationRow(name, "running" if group.members else "stopped", len(group.members), inputs)
+
+
+def applications_table(rows: Sequence[ApplicationRow]) -> Table:
+    return Table(
+        ("APPLICATION", "STATE", "PROCESSES", "INPUTS"),
+        [(each.app, each.state, each.processes, ", ".join(each.inputs) or None) for each in rows],
+    )

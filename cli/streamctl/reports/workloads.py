@@ -72,7 +72,7 @@ async def _applications(cluster: Cluster, names: Sequence[str]) -> list[Problem]
     if not find_spec("msgspec"):
         cluster.warn("The applications were not checked, because the extra 'streams' is not installed.")
         return []
-    from streamctl.reports.applications import application_notices
+    from streamctl.reports.application_health import application_notices
 
     return await application_notices(cluster, names)
 

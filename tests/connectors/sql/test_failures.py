@@ -85,7 +85,7 @@ async def test_what_only_postgresql_refuses_is_a_dead_letter(delivery, db):
 
 @pytest.mark.parametrize("timeout", ["statement_timeout", "transaction_timeout"])
 async def test_a_backlog_is_written_in_parts_that_fit_the_timeout(delivery, db, timeout):
-    if not db.sql(f"select from pg_settings where name = '{timeout}'"):
+    if not db.sql(f"select 1 from pg_settings where name = '{timeout}'"):
         pytest.skip("this PostgreSQL has no such setting")
     db.sql(
         "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.001); "

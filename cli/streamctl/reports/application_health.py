@@ -1,0 +1,53 @@
+"""Finds the Streams applications that have recently left records out of their results."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from streamctl.reports.problems import Notice, Problem
+from streamctl.text import counted, seconds_text
+from streamkeep import CommittedOffset
+from streamkeep.streams.engine.task import OffsetMetadata
+from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+
+_FINDINGS = {
+    "late": ("late record", "its log names the step and the remedy"),
+    "skipped": ("skipped record", "its log has the errors"),
+    "dead letters": ("dead letter", "they are in the topic that its errors= names"),
+}
+
+
+async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Problem]:
+    """Return the notices of those applications whose groups the user may describe, running or not."""
+    committed = await cluster.admin.list_group_offsets(names)
+    now_ms = cluster.client.clock.now_ms()
+    found: list[Problem] = [
+        Notice("application", name, f"cannot be checked: {error.message or error}")
+        for name, error in committed.failed.items()
+        if not isinstance(error, UnknownGroupError | AuthorizationFailedError)
+    ]
+    for name, offsets in sorted(committed.succeeded.items()):
+        found += of_application(name, offsets.values(), now_ms)
+    return found
+
+
+def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -> Iterator[Notice]:
+    records, last_ms = Counter[str](), Counter[str]()
+    for offset in offsets:
+        with suppress(msgspec.DecodeError):  # An operator or another program has committed it.
+            for kind, loss in msgspec.json.decode(offset.metadata, type=OffsetMetadata).losses.items():
+                if loss.is_recent(now_ms):
+                    records[kind] += loss.records
+                    last_ms[kind] = max(last_ms[kind], min(loss.last_ms, now_ms))
+    for kind, (noun, advice) in _FINDINGS.items():
+        if records[kind]:
+            age = seconds_text((now_ms - last_ms[kind]) / 1_000)
+            yield Notice("application", name, f"{counted(records[kind], noun)}, the last {age} ago; {advice}")
