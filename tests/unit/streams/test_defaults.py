@@ -93,6 +93,15 @@ def test_only_defaults_that_stand_for_absence_are_left_out():
     assert written(lambda odd: odd, Odd) == {"cents": 1, "version": 2, "fee": "0.50", "note": None}
 
 
+def test_a_field_without_any_value_stays_absent():
+    @dataclass
+    class Lazy:
+        of: Price
+        total: int = field(init=False)
+
+    assert written(lambda prices: prices.map(Lazy)) == {"of": WHOLE}
+
+
 def test_a_value_that_contains_itself_fails_its_record():
     def looped(price):
         value = [price]

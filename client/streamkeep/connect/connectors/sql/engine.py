@@ -86,7 +86,7 @@ def translated_errors() -> Iterator[None]:
             and LOGIN_REFUSED.search(str(cause))
         ):
             raise Refused(f"cannot log in to the database; check url: {cause}") from error
-        kind = TooSlow if getattr(cause, "sqlstate", None) in _TIMEOUT_SQLSTATES else Unavailable
+        kind = TooSlow if _has_timed_out(cause) else Unavailable
         raise kind(f"the database failed: {cause}") from error
 
 
@@ -102,6 +102,13 @@ def rejecting_bad_rows(hint: str = "") -> Iterator[None]:
         ):
             raise Rejected(f"the record does not fit its table: {cause}{hint}") from error
         raise
+
+
+def _has_timed_out(error: BaseException | None) -> bool:
+    """transaction_timeout ends the session, so its error can lie behind that of the rollback."""
+    while error is not None and getattr(error, "sqlstate", None) not in _TIMEOUT_SQLSTATES:
+        error = error.__context__
+    return error is not None
 
 
 def _driver_error(error: Exception) -> BaseException | None:
