@@ -214,8 +214,8 @@ class Producer(Handle, Generic[K, V]):
         since 1970-01-01 UTC, and defaults to the time when the SDK's thread takes the record, a few ms later.
 
         With `due`, a datetime with a time zone or a timedelta, a queue's workers do not run the job before
-        that time. Other readers ignore it. It must be within 365 days and the topic's `retention_ms`, which
-        the call may block to look up.
+        that time. Other readers ignore it. It must be within 365 days and, unless the topic has
+        `retain_for`, its `retention_ms`, which the call may block to look up.
 
         Raises UnknownTopicError, InvalidTopicNameError, UnknownPartitionError, BatchTooLargeError or
         ClosedError; TypeError or ValueError for invalid arguments; and RecordEncodeError (a ValueError) if a
