@@ -577,6 +577,7 @@ SHAPES: Mapping[str, Shape] = {
     "group lag": _GROUP_LAG,
     "streams run": dict.fromkeys(("read", "written", "late", "failed", "future"), "number"),
     "streams list": [{"app": "text", "state": "text", "processes": "number?", "inputs": ["text"]}],
+    "streams check": {"app": "text", "needs_stop": "flag", "changes": [{"change": "text", "exact": "flag"}]},
     "streams show": {"app": "text", "topology": "text"},
     "streams lag": _GROUP_LAG,
     "streams reset": ["text"],

@@ -8,7 +8,6 @@ import pytest
 
 from streamkeep.streams import App, TopologyError
 from streamkeep.streams.engine.context import Write
-from streamkeep.streams.topology.about import about, check_compatible
 from tests.property.test_streams_topologies import stumble
 
 
@@ -81,17 +80,6 @@ def test_deleted_rows_leave_no_state():
             None,
         ]
         assert not any(test._run._backends.values())
-
-
-def test_a_join_that_would_miss_stored_rows_is_refused():
-    before = App("a")
-    before.table("orders", key=str, value=dict)
-    with (
-        before.test() as old,
-        joined("join")[0].test() as new,
-        pytest.raises(TopologyError, match="would miss"),
-    ):
-        check_compatible("a", about(old._run.layout), about(new._run.layout))
 
 
 def test_a_stream_cannot_join_the_result():

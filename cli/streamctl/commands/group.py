@@ -206,10 +206,12 @@ def reset(
     nearest valid offset. If the group does not exist, it is created with these offsets.
     """
     from streamctl.connection import ask
-    from streamctl.reports.group_resets import apply_resets, plan_resets, resets_table
+    from streamctl.reports.group_resets import application_warning, apply_resets, plan_resets, resets_table
 
     target = _reset_target(**target_options)
     planned = ask(invocation, lambda cluster: plan_resets(cluster, name, names, target))
+    if warning := ask(invocation, lambda cluster: application_warning(cluster, name)):
+        note(warning)
     what = f"{counted(len(planned), 'partition')} of group '{name}'"
     if not dry_run:
         confirm_change(invocation, f"Reset {what}?", yes=yes)

@@ -22,6 +22,7 @@ from streamctl.selection.partition_offsets import (
 from streamctl.text import counted
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep_common.errors import UnknownGroupError
+from streamkeep_common.topics import application_names
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -96,6 +97,18 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
         planned.append(Reset(each, before, target.resolve(offsets, before), offsets.latest))
     await _commit(cluster, group, planned, validate_only=True)
     return planned
+
+
+async def application_warning(cluster: Cluster, group: str) -> str:
+    """Return what a reset means if the group is that of a Streams application, or ""."""
+    if group not in application_names(each.name for each in await cluster.admin.list_topics()):
+        return ""
+    return (
+        f"'{group}' is a Streams application, which keeps its state. If you rewind it, open windows and "
+        "totals count records twice, and closed windows drop them as late; to reprocess, use "
+        f"`streamctl streams reset {group} --to-datetime TIME`. If you move it forward, it skips every "
+        "record since its last commit; to skip only those that fail, use App(errors=...)."
+    )
 
 
 async def apply_resets(cluster: Cluster, group: str, planned: Sequence[Reset]) -> None:

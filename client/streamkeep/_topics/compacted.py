@@ -64,6 +64,9 @@ class Loader:
         """Read all partitions of a topic from their beginnings. Raises UnknownTopicError."""
         await self.assign(dict.fromkeys(await self._consumer.partitions_for(topic)))
 
+    def position(self, partition: TopicPartition) -> int:
+        return self._consumer.position(partition)
+
     async def catch_up(self, *, wait: bool = True) -> dict[TopicPartition, int]:
         """Apply everything that was committed before the call, and return the offsets that were reached.
 

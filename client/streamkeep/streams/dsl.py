@@ -402,7 +402,7 @@ class Stream(Generic[K, V]):
             value=codec_of(reducer.result_type),
             traits=reducer.traits + _state_traits(reducer.state_type),
         )
-        decode = aggregate_codec(reducer.state_type).decode
+        decode = aggregate_codec(reducer).decode
         read = stored_in(step.topic, lambda data: reducer.result(decode(data)))
         return Table(self._graph, step, read, (step.topic,))
 

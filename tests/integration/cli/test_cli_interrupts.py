@@ -192,6 +192,7 @@ ASKING = {
     "connect stop": "c",
     "connect verify": "c",
     "connect worker": "",
+    "streams check": "examples.messaging:app",
     "streams lag": "a",
     "streams list": "",
     "streams reset": "a --yes",

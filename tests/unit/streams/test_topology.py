@@ -39,6 +39,8 @@ def upgrade(old, new):
         (lambda x: x.agg(a=count(), b=total()), lambda x: x.agg(b=total(), a=count())),
         (lambda x: x.fold(state("a"), max), lambda x: x.fold(state("a", "b"), max)),
         (lambda x: x.count(), lambda x: x.in_order().count(name="x.count")),
+        (lambda x: x.count(), lambda x: x.join(x.count(), max)),
+        (lambda x: x.agg(b=count()), lambda x: x.agg(a=total(), b=count())),
     ],
 )
 def test_state_survives_a_refactoring(old, new):
@@ -55,7 +57,7 @@ def test_state_survives_a_refactoring(old, new):
         (lambda x: x.agg(a=total()), lambda x: x.agg(a=mean()), "a=total.*a=mean"),
         (lambda x: x.fold(state("a"), max), lambda x: x.fold(state("b"), max), "field a.*field b"),
         (lambda x: x.count(), lambda x: x.key_by(str).count(), "keys of its source"),
-        (lambda x: x.count(), lambda x: x.join(x.count(), max), "would miss the rows"),
+        (lambda x: x.agg(a=count(), b=total()), lambda x: x.agg(a=count(), c=total()), "b=total.*c=total"),
         (lambda x: x.key_by(str).count(), lambda x: x.key_by(int, key=int).count(), "as str.*as json"),
     ],
 )

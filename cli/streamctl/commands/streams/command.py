@@ -1,4 +1,4 @@
-"""`streamctl streams`: run stream processing applications, and show or reset them."""
+"""`streamctl streams`: run stream processing applications, and check, show or reset them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from streamctl.commands.group import lag as group_lag
 from streamctl.commands.streams.loading import app_name, is_program, load_app, stored_about
 from streamctl.completion import groups as complete_group
 from streamctl.contexts.danger import confirm_change
-from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
 from streamctl.invocation import (
     Invocation,
@@ -24,6 +23,7 @@ from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
+from streamctl.ui.positions import parse_position
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ app_argument = click.argument("target", metavar="APP", shell_complete=complete_g
 
 @click.group(cls=NounGroup)
 def streams() -> None:
-    """Run, show and reset stream processing applications."""
+    """Run, check, show and reset stream processing applications."""
 
 
 @streams.command()
@@ -102,6 +102,36 @@ def run(
         raise KeyboardInterrupt
 
 
+@streams.command()
+@click.argument("target", metavar="MODULE:APP")
+@click.option("--after-stop", is_flag=True, help="Assume that the running processes are stopped first.")
+@cluster_options
+@pass_invocation
+def check(invocation: Invocation, /, *, target: str, after_stop: bool) -> None:
+    """Show what deploying a program would do, without changing anything.
+
+    \b
+    streamctl streams check shop:app                 before a rolling deployment
+    streamctl streams check shop:app --after-stop    before one that stops the old version
+
+    The exit code is 1 if the program would be refused. A change is not exact if its results can differ from
+    those of a fresh run. The program's functions are not called, and stored values are not decoded.
+    """
+    app = load_app(target)
+    from streamctl.commands.streams.checking import check_program
+    from streamctl.connection import ask
+
+    plan = ask(invocation, lambda cluster: check_program(cluster, app, after_stop=after_stop))
+    changes = [{"change": each.text, "exact": each.is_exact} for each in plan.changes]
+    if changes or invocation.is_data:
+        table = Table(("EXACT", "CHANGE"), [("yes" if it.is_exact else "no", it.text) for it in plan.changes])
+        emit(invocation, {"app": app.name, "needs_stop": plan.needs_stop, "changes": changes}, table)
+    how = "once its old processes have stopped" if plan.needs_stop else "one process at a time"
+    note(
+        f"{app.name} can be deployed {how}." + ("" if changes else " Its topics and state stay as they are.")
+    )
+
+
 @streams.command("list", cls=WatchedCommand)
 @watch_option
 @list_options
@@ -165,32 +195,56 @@ def lag(_invocation: Invocation, /, *, target: str, watch_s: float | None) -> No
 @click.option(
     "--step", "steps", multiple=True, metavar="STEP", help="Drop only this step's state; may repeat."
 )
+@click.option(
+    "--to-datetime",
+    metavar="TIME",
+    help="Reprocess from this time: 2013-01-31, 2013-01-31T08:00:00Z, -3d, or ms since 1970.",
+)
+@click.option(
+    "--accept-empty", is_flag=True, help="With --to-datetime, let steps such as running totals start empty."
+)
 @yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
 def reset(
-    invocation: Invocation, /, *, target: str, steps: tuple[str, ...], yes: bool, dry_run: bool
+    invocation: Invocation,
+    /,
+    *,
+    target: str,
+    steps: tuple[str, ...],
+    to_datetime: str | None,
+    accept_empty: bool,
+    yes: bool,
+    dry_run: bool,
 ) -> None:
     """Drop the state and offsets of a stopped application, so that it starts from the beginning.
 
     Give the application's name, or MODULE:APP. Input and output topics are kept, so results are written a
     second time. With --step, only the named steps lose their state, and the application resumes from its
     committed offsets. Asks for confirmation on a terminal.
+
+    With --to-datetime, it reads its streams from that time and its tables whole, and emits only the windows
+    that begin at or after that time. If it has other stateful steps, this needs --accept-empty.
     """
+    since_ms = _reset_time(to_datetime, steps, accepts_empty=accept_empty)
     name = app_name(target)
+    from streamctl.commands.streams.resetting import check_steps, check_time
     from streamctl.connection import ask
     from streamkeep.streams.runtime.registry import Registry
+    from streamkeep.streams.topology.changes import time_text
 
     async def work(cluster: Cluster, *, validate_only: bool) -> list[str]:
-        about = await stored_about(cluster, name)
-        known = sorted({each.step for each in about.internal.values()})
-        if unknown := [step for step in steps if step not in known]:
-            raise CommandError(
-                f"'{name}' has no step '{unknown[0]}'; it has {', '.join(known) or 'no stateful steps'}",
-                ExitCode.NOT_FOUND,
-            )
-        return await Registry(cluster.client, name).reset(about, steps, validate_only=validate_only)
+        about, registry = await stored_about(cluster, name), Registry(cluster.client, name)
+        topics = await registry.reset(about, steps, since_ms=since_ms, validate_only=validate_only)
+        if validate_only:
+            for warning in await (
+                check_steps(cluster, name, about, steps)
+                if since_ms is None
+                else check_time(cluster, name, about, since_ms, accepts_empty=accept_empty)
+            ):
+                note(warning)
+        return topics
 
     topics = ask(invocation, lambda cluster: work(cluster, validate_only=True))
     what = counted(len(topics), "internal topic") + ("" if steps else " and the offsets")
@@ -199,3 +253,15 @@ def reset(
         topics = ask(invocation, lambda cluster: work(cluster, validate_only=False))
     emit(invocation, topics, Table(("TOPIC",), [(topic,) for topic in topics]))
     note(f"{'Would delete' if dry_run else 'Deleted'} {what} of {name}.")
+    if since_ms is not None:
+        note(f"Its next start {'would reprocess' if dry_run else 'reprocesses'} from {time_text(since_ms)}.")
+
+
+def _reset_time(text: str | None, steps: tuple[str, ...], *, accepts_empty: bool) -> int | None:
+    if text is None:
+        if accepts_empty:
+            raise click.UsageError("--accept-empty needs --to-datetime")
+        return None
+    if steps:
+        raise click.UsageError("--to-datetime resets all steps, so it cannot be combined with --step")
+    return parse_position(f"@{text.removeprefix('@')}", "--to-datetime", discards=True).value

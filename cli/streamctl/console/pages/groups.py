@@ -18,7 +18,14 @@ from streamctl.console.summaries import groups_grid, progress_sentence, queues_g
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.group_diagnosis import diagnose_group
-from streamctl.reports.group_resets import Reset, Target, apply_resets, plan_resets, resets_table
+from streamctl.reports.group_resets import (
+    Reset,
+    Target,
+    application_warning,
+    apply_resets,
+    plan_resets,
+    resets_table,
+)
 from streamctl.reports.groups import (
     GroupView,
     configs_table,
@@ -86,6 +93,7 @@ async def plan(visit: Visit) -> Response:
     values = {
         "name": name,
         "resets": listing(resets_table(planned[:PAGE_ROWS]), "", {}),
+        "warning": await application_warning(visit.cluster, name),
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "plan": msgspec.json.encode(planned).decode(),
         "lag": sum(each.end - each.after for each in planned) + sum(each.lag or 0 for each in others),

@@ -8,12 +8,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from streamkeep.streams.codecs import Codec, state_codec
+from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import StatefulOperator
-from streamkeep.streams.engine.reducers import MismatchError, with_error_policy
+from streamkeep.streams.engine.reducers import MismatchError, Reducer, with_error_policy
+from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.state.expiry import Expiry
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
@@ -32,12 +33,12 @@ class TimestampedState(NamedTuple):
     state: Any
 
 
-def aggregate_codec(state_type: Any) -> Codec:
+def aggregate_codec(reducer: Reducer) -> Codec:
     """Return a codec for an aggregate's state, stored either alone or with the time of its last update
     (`TimestampedState`). Decoding accepts both forms and returns just the state, so that `expire_after` can
     be added to or removed from an existing step.
     """
-    plain = state_codec(state_type)
+    plain = reducer_codec(reducer, reducer.state_type)
 
     def encode_state(value: Any) -> bytes:
         if type(value) is TimestampedState:
@@ -56,7 +57,7 @@ class AggregateTable(StatefulOperator):
     deletion for each key that expires."""
 
     def __init__(self, step: Step, context: Context) -> None:
-        super().__init__(step, context, aggregate_codec(step.config.reducer.state_type))
+        super().__init__(step, context, aggregate_codec(step.config.reducer))
         self._reducer = with_error_policy(step.config.reducer, context.environment.options)
         self._expires = step.config.expire_after_ms is not None
         self._expiry = Expiry(step.config.expire_after_ms)

@@ -60,6 +60,8 @@ class Environment:
     """The dead-letter topic's `max_batch_bytes`."""
     wall_shift_ms: int = 0
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
+    earliest_windows: Mapping[Step, int] = field(default_factory=dict)
+    """After a reset to a time, the start of each step's first window that has all its records."""
     misplaced: dict[str, str] = field(default_factory=dict)
     """Describes a key that another partitioner has placed, for each changelog whose queries are affected."""
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)

@@ -121,6 +121,9 @@ class ForeignKeys(StatefulOperator):
                 changes.append(self._change(key, None, None))
         self.emit(batch.with_values(changes))
 
+    def foreign_key_of(self, row: bytes) -> bytes | None:
+        return self._foreign_key(self._config.left_value.decode(row))
+
     def _change(self, key: bytes, value: Any, raw: bytes | None) -> Change:
         new = left = None
         if value is not None:
@@ -241,6 +244,10 @@ class Results(StatefulOperator):
         if side == 1:
             batch = replace(batch, keys=list(map(self.step.key.decode, batch.keys)), origin=None)
         self.emit(batch.with_values(values))
+
+    def left_row(self, key: bytes) -> bytes | None:
+        row: JoinedRow = self.store.peek(key) or JoinedRow()
+        return row.left if row.waiting is None else row.waiting
 
     def _with_left_row(self, record: Columns, side: int, row: JoinedRow) -> Columns:
         """Return the record for the dead letter of a failed result, which is the left row, not a response."""

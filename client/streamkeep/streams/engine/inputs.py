@@ -329,7 +329,8 @@ class Receiver(Input):
         except msgspec.DecodeError as error:
             raise StateError(
                 f"{self.topic_partition} at offset {offset} cannot be read: {error}",
-                advice="Another program may have written to this topic. Start over: streamctl streams reset",
+                advice="Another program may have written to this topic. "
+                f"Start over: streamctl streams reset {self.context.environment.options.name}",
             ) from error
 
 

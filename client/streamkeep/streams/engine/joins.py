@@ -95,7 +95,7 @@ class TableLookup(StatefulOperator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(list[Version]))
         self._table_codec = step.inputs[1].value
-        self._history = History(self.store)
+        self.history = History(self.store)
         self._stream_time = NO_TIME
         feeding = list(step.inputs[1].upstream())
         self._is_aggregate = not all(each.is_table for each in feeding)
@@ -113,14 +113,14 @@ class TableLookup(StatefulOperator):
         # replaces the key's seemingly newer versions.
 
     def resume(self) -> None:
-        self._history.resume()
+        self.history.resume()
 
     def is_full(self) -> bool:
-        return self._history.superseded_bytes > MAX_HISTORY_BYTES
+        return self.history.superseded_bytes > MAX_HISTORY_BYTES
 
     def receive(self, batch: Columns, side: int) -> None:
         if side == 1:
-            self._update(batch)
+            self.add_versions(*self.encode_records(batch, 1))
             return
         batch, keys = self.encode_keys(batch)
         times = self.watermarks(batch) if self._is_aggregate else batch.times
@@ -154,19 +154,19 @@ class TableLookup(StatefulOperator):
         limit.
         """
         if self.step.config.is_latest:
-            self.frontier.time = max([self.frontier.time, *self._history.drop_oldest(END_OF_TIME)])
+            self.frontier.time = max([self.frontier.time, *self.history.drop_oldest(END_OF_TIME)])
         elif self.is_full():
-            for time in self._history.drop_oldest(latest):
+            for time in self.history.drop_oldest(latest):
                 self.frontier.time = max(self.frontier.time, time)
                 if not self.is_full():
                     break
-        for _ in self._history.drop_oldest(self.frontier.time):
+        for _ in self.history.drop_oldest(self.frontier.time):
             pass
 
     def _find(self, key: bytes, time: int) -> Any:
         visible = max(time, self.frontier.time)
         # A key without any version may have had one that was deleted and then dropped.
-        since, data = self._history.find(key, visible) or (visible, None)
+        since, data = self.history.find(key, visible) or (visible, None)
         if since > time:
             self._report_late(key, time)
         elif data is None:
@@ -174,7 +174,7 @@ class TableLookup(StatefulOperator):
         return None if data is None else self._table_codec.decode(data)
 
     def _report_newer_row(self, key: bytes, time: int) -> None:
-        since, data = self._history.find(key, END_OF_TIME) or (time, None)
+        since, data = self.history.find(key, END_OF_TIME) or (time, None)
         if data is not None and self.context.environment.may_warn("newer row", self.step.name):
             _logger.warning(
                 "step '%s' %s records because their key's row is newer than they are, such as one with time "
@@ -201,8 +201,8 @@ class TableLookup(StatefulOperator):
                 environment.metrics.late,
             )
 
-    def _update(self, batch: Columns) -> None:
-        batch, keys = self.encode_records(batch, 1)
+    def add_versions(self, batch: Columns, keys: Sequence[bytes]) -> None:
+        """Store serialized updates of the table."""
         last_wins = self._is_aggregate or self._is_joined or self.step.config.is_latest
         times = self.watermarks(batch) if self._is_aggregate else batch.row_times()
         for index, (key, data, time) in enumerate(zip(keys, batch.values, times, strict=True)):
@@ -210,9 +210,9 @@ class TableLookup(StatefulOperator):
                 batch.origin is None or batch.origin.values[batch.row(index)] is None
             )
             if is_tombstone or last_wins or time <= self.watermark_dated:
-                self._history.overwrite(key, time, data)
+                self.history.overwrite(key, time, data)
             else:
-                self._history.insert(key, time, data)
+                self.history.insert(key, time, data)
 
 
 def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[Any]) -> None:

@@ -246,7 +246,7 @@ class StatefulOperator(Operator):
         if step.role is not Role.ORDER:
             backend = self.placement.open_state(backend)
             context.backends = {**context.backends, step.topic: backend}
-        self.store = Store(step.name, backend, codec)
+        self.store = Store(step.name, backend, codec, context.environment.options.name)
 
     def encode_keys(
         self, batch: Columns, side: int = 0, *, required: bool = True

@@ -185,7 +185,10 @@ class AggReducer(Reducer):
     def __init__(self, aggregates: Mapping[str, Aggregate[Any]], value_type: Any) -> None:
         if not aggregates or not all(isinstance(each, Aggregate) for each in aggregates.values()):
             raise TypeError("agg takes one or more aggregates by name, such as agg(flights=count())")
-        names = sorted(aggregates)
+        names = self.names = tuple(sorted(aggregates))
+        self.kinds = {name: aggregates[name].kind for name in names}
+        self.earlier_names: Sequence[tuple[str, ...]] = ()
+        """The aggregates that stored states may have instead. It is set when the application is deployed."""
         self._aggregates = [aggregates[name] for name in names]
         self._results = [(name, each.result, names.index(name)) for name, each in aggregates.items()]
         for name, each in aggregates.items():

@@ -21,6 +21,7 @@ from streamkeep.streams.engine.messages import (
 )
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.reducers import Aggregation, Fail, MismatchError, with_error_policy
+from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import assign_windows, once_per_record
@@ -43,8 +44,10 @@ class Repartition:
     """The configuration of the step that reads the topic, if that step aggregates."""
 
     def states_codec(self) -> Codec:
-        state_type = Any if self.aggregation is None else self.aggregation.reducer.state_type
-        return state_codec(GenericAlias(list, state_type))
+        if self.aggregation is None:
+            return state_codec(list[Any])
+        reducer = self.aggregation.reducer
+        return reducer_codec(reducer, GenericAlias(list, reducer.state_type))
 
 
 class Sender(Operator):

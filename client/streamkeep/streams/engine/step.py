@@ -108,3 +108,10 @@ class Step:
             if not (within_task and step.role is Role.RECEIVE):
                 waiting += [each for each in dict.fromkeys(step.inputs) if each not in seen]
                 seen.update(step.inputs)
+
+
+def underlying_table(step: Step) -> Step:
+    """Return the stateful step from which a mapped or filtered table comes."""
+    while step.role is Role.STATELESS:
+        step = step.inputs[0]
+    return step

@@ -58,7 +58,22 @@ class TableJoin(StatefulOperator):
         if self.is_looked_up:
             batch = replace(batch, times=times, watermarks=batch.watermarks or batch.times)
         batch = batch.with_keys(list(map(self.step.key.decode, keys))).take(changed)
-        self.emit(self.call_for_rows(self._merge, batch, pairs))
+        self.emit(self.call_for_rows(self.result, batch, pairs))
+
+    def row(self, side: int, key: bytes) -> bytes | None:
+        pair: list[bytes | None] = self.store.peek(key) or [None, None]
+        return pair[side]
+
+    def replace_pairs(self, batch: Columns) -> None:
+        """Set both rows of each key at once, so that no result has only one of them. They are the values."""
+        batch, keys = self.encode_keys(batch)
+        has_result, changed = self.step.config.has_result, []
+        for index, (key, pair) in enumerate(zip(keys, batch.values, strict=True)):
+            if has_result(*pair) or has_result(self.row(0, key), self.row(1, key)):
+                changed.append(index)
+            self.store.put(key, None if pair == [None, None] else pair)
+        batch = batch.take(changed)
+        self.emit(self.call_for_rows(self.result, batch, batch.values))
 
     def _result_time(self, key: bytes, time: int, *, is_row: bool) -> int:
         """Return the timestamp for a join result: the later of `time` and the key's newest row timestamp so
@@ -74,5 +89,5 @@ class TableJoin(StatefulOperator):
             self.store.put(RESERVED + key, None)
         return time
 
-    def _merge(self, pair: Sequence[bytes | None]) -> Any:
+    def result(self, pair: Sequence[bytes | None]) -> Any:
         return self.step.config.result(self._decode_left(pair[0]), self._decode_right(pair[1]))

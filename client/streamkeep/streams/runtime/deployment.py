@@ -1,33 +1,35 @@
-"""Prepares the cluster before a process takes tasks: checks the topology against the existing topics and
-state, and creates the missing topics."""
+"""Prepares the cluster before a process takes tasks: creates the missing topics, and records the topology."""
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
 from streamkeep._topics.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
-from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.consumer.member import Member
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.filling.filler import FillPlan
 from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.key_checks import key_offset
+from streamkeep.streams.engine.reducers import AggReducer, Aggregation
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
-from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
-from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
+from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeover
+from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
-from streamkeep.streams.topology.about import About, about, check_compatible, successor
+from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.graph import Graph
-from streamkeep.streams.topology.layout import Layout, external_topics
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.reprocessing import read_from
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.errors import TopicExistsError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.topics import offsets_topic
@@ -42,8 +44,6 @@ _REPARTITION = {
     "segment_bytes": "64MiB",
 }
 
-_DEAD_MEMBER_S = 0.5
-"""Roughly how long a killed process is still listed as a member of its consumer group."""
 _logger = get_logger(__name__)
 
 
@@ -111,7 +111,7 @@ class ChosenTopics:
     async def ensure(self, topic: str) -> None:
         if topic in self.named or topic in self._chosen:
             return
-        if not await _partition_counts(self._admin, [topic]):
+        if not await partition_counts(self._admin, [topic]):
             settings = await _output_topic_settings(self._admin, self._layout)
             count = max(each for step, each in self._layout.partitions.items() if step.role is Role.SINK)
             await _create(self._admin, [NewTopic(name=topic, partitions=count, settings=settings)])
@@ -138,93 +138,82 @@ class Deployment:
     retention: RetentionWarnings
     chosen_topics: ChosenTopics
     max_letter_bytes: int
-    added: Mapping[str, str]
+    about: About
+
+    @property
+    def added(self) -> Mapping[str, str]:
+        return self.about.added
+
+    @property
+    def fill_plan(self) -> FillPlan:
+        internal = self.about.internal
+        computed = {topic for topic, each in internal.items() if each.has_computed_rows}
+        return FillPlan(self.added, computed, {topic: each.new_sinks for topic, each in internal.items()})
 
     async def check_members(self, clock: Clock) -> None:
         """Raise TopologyError if a member of the consumer group runs an incompatible program."""
-        for wait_s in (0, _DEAD_MEMBER_S):
-            await clock.sleep(wait_s)
-            incompatible = [
-                each for each in await self.registry.members() if each.client_id != self.client_id
-            ]
-            if not incompatible:
-                return
-        raise TopologyError(
-            f"the name '{self.layout.graph.app}' is in use by a program with different topics, stateful "
-            f"steps or `until` argument of run() (member {incompatible[0].member_id}, client "
-            f"{incompatible[0].client_id})",
-            advice=f"Choose another name, or stop all processes of the old version first. {MEMBERS_LINGER}",
-        )
+        await check_members(self.registry, clock, lambda client_id: client_id == self.client_id)
+
+    async def first_offsets(
+        self, member: Member, inputs: Iterable[TopicPartition]
+    ) -> dict[TopicPartition, int]:
+        """Return where to start in inputs that have no offset: at the beginning, or the time of a reset."""
+        starts = await member.beginning_offsets(inputs)
+        if (reprocessing := self.about.reprocessing) is None:
+            return starts
+        times = read_from(self.layout, reprocessing)
+        ends = await member.end_offsets([each for each in starts if each.topic in times])
+        for each, found in (await member.offsets_for_times({it: times[it.topic] for it in ends})).items():
+            own_end = reprocessing.own_ends.get(each.topic, {}).get(each.partition)
+            wanted = found if own_end is None else max(own_end, starts[each])
+            starts[each] = ends[each] if wanted is None else min(wanted, ends[each])
+        return starts
 
 
 async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool) -> Deployment:
     """Check the program against the cluster and its earlier runs, create missing topics, and record the
     topology. Any TopologyError is raised before anything has changed."""
     admin, registry = ClusterAdmin(client), Registry(client, graph.app)
-    stored = await registry.about()
-    others = {registry.topic: _COMPACTED, offsets_topic(graph.app): offset_copies.SETTINGS} | (
-        {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
-    )
-    named = [*(step.topic for step in graph.steps if step.topic), *graph.global_topics, *others]
-    existing = await _partition_counts(admin, named)
-    written = graph.output_topics
-    needed = [*external_topics(graph), *(topic for topic in graph.global_topics if topic not in written)]
-    needed += [topic for topic in named if stored is not None and topic in stored.internal]
-    await _check_none_hidden(admin, graph.app, needed, existing)
-    layout = Layout(graph, existing)
-    current = about(layout)
-    current.dead_letters = options.dead_letter_topic
-    if stored is not None:
-        check_compatible(graph.app, stored, current)
-        _check_state_exists(graph.app, stored, existing)
-        current = successor(stored, current)
-    else:
-        await _check_never_ran(admin, registry, graph)
+    plan = await plan_takeover(client, graph, options)
+    layout, current = plan.layout, plan.current
     current.keys_as_written = await _choose_key_bytes(
-        client, graph, existing, as_written=current.keys_as_written
+        client, graph, plan.existing, as_written=current.keys_as_written
     )
     keep_formats(graph, current)
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
     retention = RetentionWarnings()
-    chosen, letter_bytes = (
-        ChosenTopics(admin, layout, named, retention),
-        await _letter_bytes(admin, options, existing),
-    )
-    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current.added)
+    chosen = ChosenTopics(admin, layout, plan.named, retention)
+    letter_bytes = await _letter_bytes(admin, options, plan.existing)
+    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current)
     await deployment.check_members(client.clock)
-    await _create_missing(admin, layout, await _written_topics(admin, layout) | others, existing)
-    current.added.update({} if stored is None else await _added_topics(client, graph, stored))
-    if current != stored:
+    others = {registry.topic: _COMPACTED, offsets_topic(graph.app): offset_copies.SETTINGS} | (
+        {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
+    )
+    await _create_missing(admin, layout, await _written_topics(admin, layout) | others, plan.existing)
+    if plan.stored is not None:
+        current.added.update(await _added_topics(client, graph, plan.stored))
+        await registry.delete_topics(sorted(plan.stored.internal.keys() - current.internal.keys()))
+    for change in plan.changes:
+        (_logger.info if change.is_exact else _logger.warning)("'%s': %s", graph.app, change.text)
+    if current != plan.stored:
         await registry.record(current)
-    await retention.load(admin, sorted(written))
+    await retention.load(admin, sorted(graph.output_topics))
     return deployment
 
 
 def keep_formats(graph: Graph, recorded: About) -> None:
-    """Make the codecs write keys and stored values as the release did that created the application."""
+    """Make the codecs write keys and stored values as the release did that created the application, and
+    read the states that earlier versions of the program have stored.
+    """
+    for step in graph.steps:
+        if isinstance(step.config, Aggregation) and isinstance(step.config.reducer, AggReducer):
+            step.config.reducer.earlier_names = recorded.internal[step.topic].earlier_aggregates
     for stored_json in filter(None, (step.value.stored for step in graph.steps)):
         stored_json.prefers_plain = recorded.prefers_plain_values
     looked_up = (step.config[2] for step in graph.steps if step.operator is GlobalLookup)
     for key in (*(step.key for step in graph.steps), *graph.global_topics.values(), *looked_up):
         if key.defaults is not None:
             key.defaults.are_written = recorded.whole_keys
-
-
-async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph) -> None:
-    """Raise StateError if a stateful application has offsets although the cluster has no record of it."""
-    if not any(step.role in STATEFUL for step in graph.steps):
-        return
-    # Another process may have deployed it and committed since the first look.
-    if (
-        await state_marks.has_committed(admin, graph.app, external_topics(graph))
-        and not await registry.about()
-    ):
-        raise StateError(
-            f"application '{graph.app}' has offsets, but its topic {registry.topic} is gone or empty, as "
-            "after a restore or a failover without its state",
-            advice=f"Restore its topics {graph.app}.* together with its inputs, or start from the beginning "
-            f"with `streamctl group delete {graph.app}`.",
-        )
 
 
 async def _added_topics(client: Client, graph: Graph, stored: About) -> dict[str, str]:
@@ -262,40 +251,6 @@ async def _create(admin: ClusterAdmin, topics: list[NewTopic]) -> None:
     for error in (await admin.create_topics(topics)).outcomes.failed.values():
         if not isinstance(error, TopicExistsError):  # Another process may have just created the topic.
             raise error
-
-
-async def _check_none_hidden(
-    admin: ClusterAdmin, app: str, topics: Iterable[str], existing: Container[str]
-) -> None:
-    """Raise TopologyError if a needed topic is not in `existing` but may merely be hidden by an ACL.
-    Otherwise the user would wrongly be told to create the topic or to reset the application.
-    """
-    for topic in topics:
-        if topic not in existing and await may_be_hidden(admin, topic):
-            raise TopologyError(
-                f"application '{app}' needs topic '{topic}', which is not visible to this principal: "
-                "an ACL denies access to it, or it does not exist",
-                advice=ADVICE,
-            )
-
-
-def _check_state_exists(app: str, stored: About, existing: Mapping[str, int]) -> None:
-    for topic, each in stored.internal.items():
-        if topic not in existing:
-            raise TopologyError(
-                f"topic '{topic}' of step '{each.step}' was deleted",
-                advice=f"Start over with `streamctl streams reset {app}`, or drop only that "
-                f"state by adding `--step {each.step}`.",
-            )
-
-
-async def _partition_counts(admin: ClusterAdmin, topics: Iterable[str]) -> dict[str, int]:
-    counts = {}
-    for topic in await admin.describe_topics(dict.fromkeys(topics)):
-        with suppress(UnknownTopicError):
-            raise_if_error(topic.error)
-            counts[topic.name] = len(topic.partitions)
-    return counts
 
 
 async def _written_topics(admin: ClusterAdmin, layout: Layout) -> dict[str, dict[str, str]]:

@@ -40,7 +40,10 @@ class JoinLoader:
         feeding = set(join.upstream())
         steps = [each for each in self._layout.graph.steps if each in feeding]
         tables = [each for each in steps if each.role is Role.SOURCE and each.is_table]
-        for stage in (tables, *([each] for each in steps if each.role is Role.RECEIVE)):
+        receivers = [each for each in steps if each.role is Role.RECEIVE]
+        # The tables of an added join are already read. Each task sends their rows with its first commit.
+        await self._wait_until_processed(receivers)
+        for stage in (tables, *([each] for each in receivers)):
             await self._wait_until_processed(stage)
 
     async def _wait_until_processed(self, readers: Sequence[Step]) -> None:
@@ -55,9 +58,7 @@ class JoinLoader:
                     ends = {each: self._bounds.get(each, end) for each, end in ends.items()}
                 committed = await self._member.committed(ends)
                 ends = {
-                    each: ends[each]
-                    for each, at in committed.items()
-                    if (at.offset if at else 0) < ends[each]
+                    each: ends[each] for each, at in committed.items() if at is None or at.offset < ends[each]
                 }
                 if not ends:
                     return

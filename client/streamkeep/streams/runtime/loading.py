@@ -5,7 +5,7 @@ date for views and global tables.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from functools import partial
 from threading import Thread
@@ -19,6 +19,8 @@ from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.runtime.loop_calls import on_loop
+from streamkeep.streams.runtime.stopping import Stopping
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import MIB
 from streamkeep_common.tasks import cancel_and_wait, start_task
@@ -26,6 +28,8 @@ from streamkeep_common.tasks import cancel_and_wait, start_task
 _WRITE_BYTES = 16 * MIB
 """How much memory the changes for a store on disk may take before they are written."""
 _ROW_OVERHEAD_BYTES = 120
+
+_OFFSETS_PER_READ = 20_000
 
 
 async def restore(
@@ -103,6 +107,23 @@ async def _in_thread(work: Callable[[], None]) -> None:
         await asyncio.shield(ended)
     finally:
         await asyncio.wait([ended])
+
+
+def read_below(
+    client: Client, stopping: Stopping, partition: TopicPartition, end: int
+) -> Iterator[ConsumedBatch]:
+    """Yield a partition's committed records below the offset `end`, in the processing thread."""
+    batches: list[ConsumedBatch] = []
+    loader = Loader(client, batches.append)
+    try:
+        stopping.wait_for(loader.assign, {partition: None})
+        while (position := loader.position(partition)) < end:
+            stopping.check()
+            stopping.wait_for(loader.read_to, {partition: min(end, position + _OFFSETS_PER_READ)})
+            yield from batches
+            batches.clear()
+    finally:
+        on_loop(loader.close)
 
 
 class TopicCopy:

@@ -46,6 +46,7 @@ class OffsetCopies:
 
     def __init__(self, client: Client, app: str) -> None:
         self._client = client
+        self._app = app
         self._log = TopicPartition(offsets_topic(app), 0)
         self._origin_ids: dict[TopicPartition, bytes] = {}
         self._recent: dict[bytes, Copy] | None = None
@@ -103,7 +104,8 @@ class OffsetCopies:
         except msgspec.DecodeError as error:
             raise StateError(
                 f"topic '{self._log.topic}' cannot be read: {error}",
-                advice="Only the application may write this topic. Start over: streamctl streams reset",
+                advice="Only the application may write this topic. "
+                f"Start over: streamctl streams reset {self._app}",
             ) from error
 
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 import msgspec
+from msgspec.structs import replace
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
@@ -14,7 +15,9 @@ from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
-from streamkeep.streams.topology.about import VERSION, About
+from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
+from streamkeep.streams.topology.about import VERSION, About, Reprocessing
+from streamkeep.streams.topology.reprocessing import stream_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     AuthorizationFailedError,
@@ -41,7 +44,7 @@ class Registry:
         self.topic = about_topic(app)
         self._client = client
         self._admin = ClusterAdmin(client)
-        self._app = app
+        self.app = app
 
     async def about(self) -> About | None:
         """Return the topology that the application has recorded, or None if it has never run."""
@@ -58,7 +61,7 @@ class Registry:
             ) from error
         if about.version != VERSION:
             raise TopologyError(
-                f"application '{self._app}' was run by a newer release of Streamkeep: its stored topology "
+                f"application '{self.app}' was run by a newer release of Streamkeep: its stored topology "
                 f"has format version {about.version}, and this release reads version {VERSION}; upgrade "
                 "Streamkeep in this process"
             )
@@ -96,38 +99,64 @@ class Registry:
     async def members(self) -> Sequence[MemberInfo]:
         """Return the members of the application's consumer group, which are its running processes."""
         try:
-            return (await self._admin.describe_groups([self._app])).values_or_raise()[self._app].members
+            return (await self._admin.describe_groups([self.app])).values_or_raise()[self.app].members
         except UnknownGroupError:
             return []
 
-    async def reset(self, about: About, steps: Collection[str], *, validate_only: bool = False) -> list[str]:
+    async def reset(
+        self,
+        about: About,
+        steps: Collection[str],
+        *,
+        since_ms: int | None = None,
+        validate_only: bool = False,
+    ) -> list[str]:
         """Delete the state of the named steps, or all state and offsets if `steps` is empty. Return the
-        deleted topics. With `validate_only`, only return the topics that would be deleted.
+        deleted topics. With `validate_only`, only return the topics that would be deleted. With `since_ms`
+        and no steps, the application then reprocesses from that time instead of from the beginning.
 
         Raises GroupNotEmptyError if the application is running. If a reset is interrupted, the application
         refuses to start until the reset is repeated.
         """
         if members := await self.members():
             raise GroupNotEmptyError(
-                f"application '{self._app}' is running in {len(members)} process(es)",
+                f"application '{self.app}' is running in {len(members)} process(es)",
                 advice=f"Stop it first. {MEMBERS_LINGER}",
             )
         topics = [topic for topic, each in about.internal.items() if not steps or each.step in steps]
         if not steps:
-            topics.append(offsets_topic(self._app))
+            topics.append(offsets_topic(self.app))
         await self._check_none_hidden(topics)
         if not validate_only:
-            for topic in topics:
-                with suppress(UnknownTopicError):
-                    await self._admin.delete_topic(topic)
+            await self.delete_topics(topics)
             if steps:
                 kept = {topic: each for topic, each in about.internal.items() if topic not in topics}
-                await self.record(msgspec.structs.replace(about, internal=kept))
+                replaced = {step: each for step, each in about.replaced.items() if step not in steps}
+                await self.record(replace(about, internal=kept, replaced=replaced))
             else:
-                with suppress(UnknownGroupError):
-                    (await self._admin.delete_groups([self._app])).values_or_raise()
-                await self._admin.delete_topic(self.topic)
-        return topics if steps else [*topics, self.topic]
+                await self._start_over(about, since_ms)
+        return topics if steps or since_ms is not None else [*topics, self.topic]
+
+    async def delete_topics(self, topics: Sequence[str]) -> None:
+        for topic in topics:
+            with suppress(UnknownTopicError):
+                await self._admin.delete_topic(topic)
+
+    async def _start_over(self, about: About, since_ms: int | None) -> None:
+        if since_ms is not None:
+            own = [topic for topic in stream_topics(about) if topic in about.sinks]
+            records = StoredRecords(self._client, self.app, await partition_counts(self._admin, own))
+            ends = {topic: await records.ends(topic) for topic in own}
+            about = replace(about, reprocessing=Reprocessing(since_ms, about.sources, ends))
+            await self.record(
+                about
+            )  # Before the offsets go, or a stateless application could read everything.
+        with suppress(UnknownGroupError):
+            (await self._admin.delete_groups([self.app])).values_or_raise()
+        if since_ms is None:
+            await self._admin.delete_topic(self.topic)
+        else:
+            await self.record(replace(about, internal={}, replaced={}))
 
     async def _read(self, key: bytes) -> bytes | None:
         try:

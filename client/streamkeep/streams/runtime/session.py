@@ -150,13 +150,14 @@ class Session:
                     closing(self._directory.open(each, topic.topic_id, end, topic.mirror.last_cut_version))
                 )
             await restore(self.client, backends, ends, self.environment.metrics)
-            if not offsets and any(backend.offset for backend in backends.values()):
+            has_state = any(backend.offset for backend in backends.values())
+            if has_state and not offsets and not await self._has_new_input(spec):
                 raise StateError(
                     f"{spec.changelogs[0]} has state, but the input topics or their offsets were deleted",
                     advice=f"Records would be counted twice. "
                     f"Start over: streamctl streams reset {self.environment.options.name}",
                 )
-            starts = await self.member.beginning_offsets(each for each in spec.inputs if each not in offsets)
+            starts = await self.deployment.first_offsets(self.member, sorted({*spec.inputs} - {*offsets}))
             offsets |= {each: CommittedOffset(start) for each, start in starts.items()}
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
@@ -165,6 +166,11 @@ class Session:
         # Even an idle task must replace marks that an earlier release left out or an operator overruled.
         is_committed = all(committed.values()) and not self._repartitions.topics
         return Restored(by_topic, offsets, is_committed)
+
+    async def _has_new_input(self, spec: TaskSpec) -> bool:
+        """Return whether a task can lack offsets because a deployment has replaced its repartition topic."""
+        is_added = any(each.topic in self.deployment.added for each in spec.inputs)
+        return is_added and bool(await self._copies.all(wait=False))
 
     async def _check_belongs(
         self,

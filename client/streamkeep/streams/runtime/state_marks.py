@@ -55,8 +55,10 @@ class StateMarks:
         for each, end in ends.items():
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)
             self._marks[each] = identity(topic.origin_id), end
-            marks = sorted({it[_key(each)] for it in marked if _key(each) in it})
-            problems += [await self._misfit(each, mark, topic.mirror) for mark in marks]
+            marks = [it[_key(each)] for it in marked if _key(each) in it]
+            # An input has older marks if the program did not read it for a while, or read it in another task.
+            if marks := [it for it in marks if it[0] == identity(topic.origin_id)] or marks:
+                problems.append(await self._misfit(each, max(marks), topic.mirror))
         return next(filter(None, problems), "")
 
     async def _misfit(self, changelog: TopicPartition, mark: tuple[str, int], mirror: MirrorRecord) -> str:

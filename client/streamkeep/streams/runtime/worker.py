@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from streamkeep.consumer.group.holdings import Kind, Notice
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.filling.filler import Filler
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
@@ -19,6 +20,7 @@ from streamkeep.streams.errors import ProcessingError, TopologyError
 from streamkeep.streams.runtime.deletions import watch_inputs
 from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
 from streamkeep.streams.runtime.live_state import LiveState, Published
+from streamkeep.streams.runtime.loading import read_below
 from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
 from streamkeep.streams.runtime.paced_task import PacedTask
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
@@ -303,9 +305,12 @@ class Worker:
     def _new_task(self, spec: TaskSpec, restored: Restored) -> Task:
         self._restored[spec] = restored
         self._committed |= restored.offsets
-        return Task(
+        task = Task(
             spec, self._environment, restored.backends, restored.offsets, is_committed=restored.is_committed
         )
+        read = partial(read_below, self.session.client, self._stopping)
+        Filler(task, self.session.deployment.fill_plan, read).run()
+        return task
 
     def _has_ended(self, each: Input) -> bool:
         end = (self._ends or {}).get(each.topic_partition)

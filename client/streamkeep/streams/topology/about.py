@@ -4,22 +4,26 @@ a new version of the program is compatible with that description.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from hashlib import sha256
+from typing import Literal
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from streamkeep.streams.engine.reducers import Aggregation
-from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step
+from streamkeep.streams.engine.reducers import AggReducer, Aggregation
+from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step, underlying_table
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.layout import Layout
-from streamkeep.streams.topology.planner import underlying_table
 
 VERSION = 1
 """The format version of the `About` record and of the internal topics."""
+
+_AGGREGATES = "aggregates "
+_ACCUMULATING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS, Role.STREAM_JOIN)
 
 
 class InternalTopic(Struct):
@@ -34,6 +38,50 @@ class InternalTopic(Struct):
 
     None if an earlier release, which did not record them, created the step.
     """
+    aggregates: dict[str, str] = {}
+    """The kind of each aggregate of an `agg`, by name. Earlier releases have them only in `traits`."""
+    earlier_aggregates: list[tuple[str, ...]] = []
+    """The names that the `agg` had before each addition. Stored states may still have only those."""
+    has_computed_rows: bool = False
+    """Whether a join has ever copied rows other than those of a topic, as after a `map` or `filter`."""
+    new_sinks: list[str] = []
+    """The output topics that were added together with the step."""
+    dependents: list[str] = []
+    """For a part of a foreign-key join, the changelogs that must be empty when it is filled: those of the
+    other parts, and of the later steps that would take its rows for new records.
+    """
+
+    @property
+    def kind(self) -> Literal["keyed", "buffer", "table", "table join", "window", "other"]:
+        """Return what the topic holds, judging only by what every release records."""
+        match self.traits[0]:
+            case "action read":
+                return "keyed"
+            case "action in_order":
+                return "buffer"
+            case "action table":
+                return "table"
+        if self.copies:
+            return "table join"
+        return "window" if any(each.startswith("grace ") for each in self.traits) else "other"
+
+
+class Replaced(Struct):
+    """A step's internal topics before its latest change, and the ends that their partitions had then."""
+
+    topics: dict[str, InternalTopic]
+    ends: dict[str, dict[int, int]]
+
+
+class Reprocessing(Struct):
+    """The time to which the application was last reset, and the topics that it read then."""
+
+    since_ms: int
+    topics: list[str]
+    own_ends: dict[str, dict[int, int]]
+    """The ends of the streams that it both writes and reads. What lies before them is an earlier result."""
+    is_pending: bool = True
+    """Whether it has not been started since."""
 
 
 class About(Struct):
@@ -66,6 +114,12 @@ class About(Struct):
     """Whether keys have the defaults of dataclass fields, which earlier releases could leave out."""
     corrected: list[str] = []
     """The steps with `allowed_lateness`. An earlier release would take their closed windows for open ones."""
+    replaced: dict[str, Replaced] = {}
+    """What each changed or added step can be rolled back to, for as long as it stores nothing."""
+    reprocessing: Reprocessing | None = None
+
+    def topics_of(self, step: str) -> dict[str, InternalTopic]:
+        return {topic: each for topic, each in self.internal.items() if each.step == step}
 
     @property
     def fingerprint(self) -> str:
@@ -89,7 +143,7 @@ def about(layout: Layout) -> About:
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
         sorted(layout.graph.output_topics),
         {
-            step.topic: InternalTopic(step.name, _traits(step), _copies(step), _state_fields(step))
+            step.topic: _internal_topic(step, steps)
             for step in steps
             if step.role in STATEFUL | {Role.RECEIVE}
         },
@@ -102,45 +156,62 @@ def about(layout: Layout) -> About:
     )
 
 
-def check_compatible(app: str, stored: About, current: About) -> None:
-    """Raise TopologyError if the current program would misread or abandon stored state. New steps and new
-    fields are allowed."""
+def check_compatible(app: str, stored: About, current: About, deleted: Container[str] = ()) -> None:
+    """Raise TopologyError if the current program would misread or abandon stored state. New steps, fields and
+    aggregates are allowed. `deleted` are the recorded topics that no longer exist."""
     if set(stored.sources).isdisjoint(current.sources):
         raise TopologyError(
             f"the name '{app}' belongs to an application that reads {', '.join(stored.sources)}",
             advice=f"Choose another name, or drop that application: streamctl streams reset {app}",
         )
-    problems: dict[str, str] = {}
-    for topic, old in stored.internal.items():
-        new = current.internal.get(topic)
-        if new is None:
-            problems[old.step] = "was removed, renamed or keyed differently"
-        elif lost := [each for each in old.traits if each not in new.traits]:
-            gained = [each for each in new.traits if each not in old.traits]
-            problems[old.step] = (
-                f"had {'; '.join(lost)} and now has {'; '.join(gained) or 'no such property'}"
-            )
-        elif lost := [each for each in old.fields or () if each not in (new.fields or ())]:
-            problems[old.step] = f"no longer has the state field {', '.join(lost)}"
+    problems = {
+        old.step: problem
+        for topic, old in stored.internal.items()
+        if (problem := misfit(old, current.internal.get(topic)))
+    }
+    problems |= {
+        old.step: f"has lost its state, because topic '{topic}' was deleted"
+        for topic, old in stored.internal.items()
+        if topic in deleted
+    }
+    while more := _obstacles_to_filling(stored, current, problems):
+        problems |= more
     if problems:
         summary = ", and ".join(f"step '{step}' {problem}" for step, problem in problems.items())
         dropped = ", ".join(topic for topic, old in stored.internal.items() if old.step in problems)
         raise TopologyError(
             f"application '{app}' is incompatible with its stored state: {summary}",
-            advice=f"A renamed step keeps its state if you pass the old name as name=. "
+            advice="A renamed step keeps its state if you pass the old name as name=. "
             f"`streamctl streams reset {app} --step {' --step '.join(problems)}` drops {dropped}. "
+            "Tables and their joins are then filled again; "
+            "other steps start empty, and their results replace the earlier ones. "
             "Without --step it drops all state, and the inputs are read again from the beginning.",
         )
-    _check_new_joins(app, stored, current)
+
+
+def changed_steps(stored: About, current: About) -> set[str]:
+    """Return the steps that were added or removed, or whose state has another form."""
+    changed = set()
+    for topic, each in (stored.internal | current.internal).items():
+        old, new = stored.internal.get(topic), current.internal.get(topic)
+        if not (old and new and old.traits == new.traits and old.fields in (None, new.fields)):
+            changed.add(each.step)
+    return changed
+
+
+def kept_aggregates(old: InternalTopic, new: InternalTopic) -> tuple[str, ...]:
+    """Return the names of the aggregates that both versions of a step have."""
+    listed = "".join(f", {it.removeprefix(_AGGREGATES)}," for it in old.traits if it.startswith(_AGGREGATES))
+    return tuple(name for name, kind in new.aggregates.items() if f", {name}={kind}," in listed)
 
 
 def successor(stored: About, current: About) -> About:
     """Return the topology description to record when the program `current` replaces the program `stored`."""
-    # Older releases did not record the field names of a step's state. Leave those unrecorded, because the
-    # existing state may not have the current program's fields. It is checked when it is read instead.
-    unknown = {topic for topic, old in stored.internal.items() if old.fields is None}
+    new_sinks = [each for each in current.sinks if each not in stored.sinks]
     internal = {
-        topic: replace(each, fields=None) if topic in unknown else each
+        topic: _inherit(stored.internal[topic], each)
+        if topic in stored.internal
+        else replace(each, new_sinks=new_sinks)
         for topic, each in current.internal.items()
     }
     return replace(
@@ -150,19 +221,68 @@ def successor(stored: About, current: About) -> About:
         prefers_plain_values=stored.prefers_plain_values,
         whole_keys=stored.whole_keys,
         added={topic: each for topic, each in stored.added.items() if topic in internal},
+        reprocessing=stored.reprocessing and replace(stored.reprocessing, is_pending=False),
     )
 
 
-def _check_new_joins(app: str, stored: About, current: About) -> None:
+def _inherit(old: InternalTopic, new: InternalTopic) -> InternalTopic:
+    kept = kept_aggregates(old, new)
+    return replace(
+        new,
+        # Older releases did not record the field names of a step's state. Leave those unrecorded, because the
+        # existing state may not have the current program's fields. It is checked when it is read instead.
+        fields=None if old.fields is None else new.fields,
+        earlier_aggregates=old.earlier_aggregates + ([kept] if len(kept) < len(new.aggregates) else []),
+        has_computed_rows=old.has_computed_rows or new.has_computed_rows,
+        new_sinks=old.new_sinks,
+    )
+
+
+def misfit(old: InternalTopic, new: InternalTopic | None) -> str:
+    """Return why the new version of a step cannot use its state, or ""."""
+    if new is None:
+        return "was removed, renamed or keyed differently"
+    kept = _AGGREGATES + ", ".join(f"{name}={new.aggregates[name]}" for name in kept_aggregates(old, new))
+    if lost := [each for each in old.traits if each not in (*new.traits, kept)]:
+        gained = [each for each in new.traits if each not in old.traits]
+        return f"had {'; '.join(lost)} and now has {'; '.join(gained) or 'no such property'}"
+    if lost := [each for each in old.fields or () if each not in (new.fields or ())]:
+        return f"no longer has the state field {', '.join(lost)}"
+    return ""
+
+
+def _obstacles_to_filling(stored: About, current: About, dropped: Container[str]) -> dict[str, str]:
+    """Return the steps whose state keeps a join from being filled exactly, apart from `dropped`."""
+    kept = {topic: old for topic, old in stored.internal.items() if old.step not in dropped}
+    problems = {}
     for topic, new in current.internal.items():
-        copied = stored.internal[topic].copies if topic in stored.internal else []
-        for table in new.copies:
-            if table in stored.internal and table not in copied:
-                raise TopologyError(
-                    f"the new join '{new.step}' would miss the rows that '{stored.internal[table].step}' "
-                    "already has",
-                    advice=f"Read the table with everywhere=True, or run: streamctl streams reset {app}",
-                )
+        tables = [each for each in new.copies if each in stored.internal]
+        if topic in kept:
+            if not set(tables).issubset(kept[topic].copies):
+                problems[new.step] = "has the rows of another table than it joins now"
+            continue
+        for old in (kept[each] for each in new.dependents if each in kept):
+            if old.kind == "table join":
+                problems[old.step] = f"can only be filled together with '{new.step}'"
+            elif tables:
+                problems[old.step] = f"would receive all rows again when the join '{new.step}' is filled"
+    return problems
+
+
+def _internal_topic(step: Step, steps: list[Step]) -> InternalTopic:
+    reducer = step.config.reducer if isinstance(step.config, Aggregation) else None
+    parts = [each for each in steps if each.role is Role.FOREIGN_KEY and each.config is step.config]
+    later = [each for each in steps if parts and each.role in _ACCUMULATING and step in each.upstream()]
+    copied = [each for part in parts or [step] for each in part.inputs if each.is_table]
+    return InternalTopic(
+        step.name,
+        _traits(step),
+        _copies(step),
+        _state_fields(step),
+        aggregates=reducer.kinds if isinstance(reducer, AggReducer) else {},
+        has_computed_rows=bool(_copies(step)) and any(each.role is not Role.TABLE for each in copied),
+        dependents=[each.topic for each in parts + later if each is not step],
+    )
 
 
 def _copies(step: Step) -> list[str]:

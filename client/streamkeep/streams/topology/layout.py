@@ -50,15 +50,16 @@ class Layout:
         """Return the steps in topological order, including dependencies through topics that the application
         both writes and reads."""
         steps = self.graph.steps
-        feeding = {step: list(step.inputs) for step in steps}
-        for step in steps:
-            if step.role is Role.SOURCE:
-                feeding[step] += [
-                    each for each in steps if each.role is Role.SINK and each.topic == step.topic
-                ]
+        feeding = {step: self.feeding(step) for step in steps}
         with suppress(CycleError):  # A topology with a cycle keeps the order of declaration.
             steps = list(TopologicalSorter(feeding).static_order())
         return steps
+
+    def feeding(self, step: Step) -> list[Step]:
+        """Return a step's inputs or, for a source, the steps that write its topic."""
+        if step.role is not Role.SOURCE:
+            return list(step.inputs)
+        return [each for each in self.graph.steps if each.role is Role.SINK and each.topic == step.topic]
 
     def _check_sources_exist(self) -> None:
         written = self.graph.output_topics
@@ -75,6 +76,12 @@ class Layout:
         if len(set(known.values())) > 1:
             counts = ", ".join(f"'{topic}' has {each}" for topic, each in known.items())
             smallest = min(known, key=known.__getitem__)
+            keyed = {step.topic for step in self.graph.steps if step.role is Role.RECEIVE}
+            if len({each for topic, each in known.items() if topic not in keyed}) <= 1:
+                raise TopologyError(
+                    f"a repartition topic needs the same number of partitions as what it joins, but {counts}",
+                    advice=f"Drop the state and start over: streamctl streams reset {self.graph.app}",
+                )
             raise TopologyError(
                 f"topics that are joined need the same number of partitions, but {counts}",
                 advice="Put a key_by before the join, read the table with everywhere=True (a full copy in "

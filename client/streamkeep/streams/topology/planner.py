@@ -9,10 +9,13 @@ from streamkeep.streams.engine.inputs import Receiver
 from streamkeep.streams.engine.ordering import InOrder, WaitForTable
 from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
-from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.options import internal_topic
 from streamkeep.streams.topology.graph import Graph
+
+ORDERED = ".ordered"
+"""What follows a step's name in that of its ordering buffer."""
 
 _KEEPS_ORDER = frozenset({Role.STATELESS, Role.REKEY, Role.TABLE, Role.LOOKUP})
 
@@ -93,7 +96,7 @@ class _Planner:
         )
 
     def _ordered(self, step: Step, source: Step) -> Step:
-        name = f"{step.name}.ordered"
+        name = step.name + ORDERED
         source = earlier = self._keyed(step, source, name)
         while earlier.role in _KEEPS_ORDER:
             earlier = earlier.inputs[0]
@@ -127,10 +130,3 @@ class _Planner:
         return self.graph.stateful(
             Role.ORDER, "in_order", inputs, operator, None, name=name, value=inputs[0].value
         )
-
-
-def underlying_table(step: Step) -> Step:
-    """Return the stateful step from which a mapped or filtered table comes."""
-    while step.role is Role.STATELESS:
-        step = step.inputs[0]
-    return step

@@ -80,6 +80,29 @@ class History:
                 return page[position - 1]
         return None
 
+    def newest_row(self, key: bytes) -> bytes | None:
+        newest: list[Version] | None = self._store.peek(key)
+        return newest[-1][1] if newest else None
+
+    def versions(self, key: bytes) -> list[Version]:
+        return [it for number in range(self._page_of(key, END_OF_TIME) + 1) for it in self._read(key, number)]
+
+    def replace(self, key: bytes, time: int, data: bytes | None) -> bool:
+        """Change the version from exactly `time`, unless it is a deletion. Return whether it differed."""
+        found = self.find(key, time)
+        if found is None or _since(found) != time or found[1] == data or time in self._deletions.get(key, ()):
+            return False
+        self._remove(key, time, time)
+        self._add(key, time, data)
+        if data is None:
+            self._store.put(_rejection_key(key, time), [(time, None)])
+        return True
+
+    def replace_newest(self, key: bytes, data: bytes | None) -> None:
+        """Change the key's newest version. If it has none, the row has always been valid."""
+        newest = self.find(key, END_OF_TIME)
+        self.overwrite(key, _since(newest) if newest else 0, data)
+
     def insert(self, key: bytes, time: int, data: bytes | None) -> None:
         """Add a version of a row, valid from `time`. `data` is None if the row was filtered out."""
         # This row was read after any stored tombstone, so it must win even if its timestamp is earlier.

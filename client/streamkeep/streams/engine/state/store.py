@@ -100,8 +100,9 @@ class Store:
     A value of None means that the key is absent.
     """
 
-    def __init__(self, step: str, backend: Backend, codec: Codec) -> None:
+    def __init__(self, step: str, backend: Backend, codec: Codec, app: str) -> None:
         self.backend = backend
+        self._app = app
         self._step = step
         self._codec = codec
         self._read: dict[bytes, Any] = {}
@@ -113,6 +114,17 @@ class Store:
         if key not in self._read:
             self._read[key] = self.committed(key)
         return self._read[key]
+
+    def peek(self, key: bytes) -> Any:
+        """Like `get`, but without caching the value, for a scan of the whole store."""
+        return self._changed[key] if key in self._changed else self.committed(key)
+
+    def all_keys(self) -> list[bytes]:
+        """Return the keys that are stored or have changed. Some may repeat, or have been deleted."""
+        return [*self.backend, *self._changed]
+
+    def is_empty(self) -> bool:
+        return not self._changed and next(iter(self.backend), None) is None
 
     def put(self, key: bytes, value: Any) -> None:
         self._changed[key] = value
@@ -143,7 +155,8 @@ class Store:
         except (ValueError, msgspec.DecodeError) as error:
             raise StateError(
                 f"the stored state of key {key!r} in step '{self._step}' cannot be read: {error}",
-                advice="Undo any change to its type, or drop the state with `streamctl streams reset`.",
+                advice="Undo any change to its type, or drop the state with "
+                f"`streamctl streams reset {self._app} --step {self._step}`.",
             ) from error
 
 

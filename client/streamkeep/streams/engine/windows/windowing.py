@@ -8,13 +8,13 @@ from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
 from streamkeep.streams.aggregates import timed_type
-from streamkeep.streams.codecs import state_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
+from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -39,7 +39,8 @@ class WindowOperator(StatefulOperator, ABC):
     period."""
 
     def __init__(self, step: Step, context: Context, stored_type: Any) -> None:
-        super().__init__(step, context, state_codec(stored_type))
+        super().__init__(step, context, reducer_codec(step.config.reducer, stored_type))
+        self._earliest_start = context.environment.earliest_windows.get(step)
         self.reducer = with_error_policy(step.config.reducer, context.environment.options)
         self.window: WindowSpec = step.config.window
         self.late: Operator | None = None
@@ -66,6 +67,8 @@ class WindowOperator(StatefulOperator, ABC):
         """Emit window results if they are of the kind that the user asked for with `emit=`. `final` says
         whether these are the final results of closed windows or running updates.
         """
+        if self._earliest_start is not None:
+            results = [each for each in results if each[1] >= self._earliest_start]
         if not results or final == self.window.emits_updates:
             return
         keys, starts, ends, states, times = zip(*results, strict=True)

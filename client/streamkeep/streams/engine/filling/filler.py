@@ -1,0 +1,194 @@
+"""Fills a task's new tables and joins, and updates the rows that its joins have copied.
+
+It runs before the task's first record, and is committed with its first commit. It compares stores instead of
+recording its progress, so the next owner of an interrupted task simply does it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import NamedTuple
+
+from streamkeep.streams.codecs import skipping_none
+from streamkeep.streams.engine.columns import Columns, map_column
+from streamkeep.streams.engine.filling.replay import ReadTopic, replay
+from streamkeep.streams.engine.filling.rows import Rows, TableRows, operator_of
+from streamkeep.streams.engine.foreign_keys import ForeignKeys, Results, Subscriptions
+from streamkeep.streams.engine.inputs import Source
+from streamkeep.streams.engine.joins import TableLookup
+from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.engine.tables import SourceTable, TableJoin
+from streamkeep.streams.engine.task import Task
+from streamkeep.streams.times import NO_TIME
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
+
+
+class FillPlan(NamedTuple):
+    """What earlier deployments imply for the steps, which are given by their changelog topics."""
+
+    added: Collection[str]
+    """The steps that were added or reset after the application's first start."""
+    computed: Collection[str]
+    """The joins that may have rows which the program has computed, and might now compute differently."""
+    new_sinks: Mapping[str, Collection[str]]
+    """The output topics that were added together with each step."""
+
+
+class Filler:
+    """Brings the tables and joins of one restored task up to date."""
+
+    def __init__(self, task: Task, plan: FillPlan, read: ReadTopic) -> None:
+        self._operators = task.operators
+        self._plan = plan
+        self._read = read
+        self._new = {
+            step
+            for step, each in task.operators.items()
+            if step.topic in plan.added and isinstance(each, StatefulOperator) and each.store.is_empty()
+        }
+        time = max((each.time for each in task.sources), default=NO_TIME)
+        self._time = task.context.environment.now_ms() if time == NO_TIME else time
+        """The timestamp of the results, since stored rows have none."""
+
+    def run(self) -> None:
+        for step, operator in self._operators.items():
+            if step.topic not in self._plan.computed and self._new.isdisjoint(step.upstream()):
+                continue
+            match operator:
+                case SourceTable():
+                    self._fill_table(operator)
+                case TableLookup():
+                    self._fill_lookup(operator)
+                case TableJoin():
+                    self._fill_table_join(operator)
+                case Subscriptions():
+                    table = TableRows(step.inputs[0], self._operators)
+                    rows = table.differing(operator, operator.store.peek, is_new=step in self._new)
+                    self._send(table, rows, operator)
+                case Results():
+                    self._fill_left_rows(operator)
+
+    def _fill_table(self, table: SourceTable) -> None:
+        for batch, keys in replay(self._source_of(table), self._read, reports_errors=True):
+            for key, data in zip(keys, table.raw_values(batch, 0) or (), strict=True):
+                table.store.put(key, data)
+
+    # --- joins of a stream with a table ---
+
+    def _fill_lookup(self, join: TableLookup) -> None:
+        table, history = TableRows(join.step.inputs[1], self._operators), join.history
+        is_new = join.step in self._new
+        rows = table.differing(join, history.newest_row, is_new=is_new)
+        join.placement.check_records(rows, 1)
+        changed: set[bytes] = set()
+        if is_new:
+            join.watermark_dated = NO_TIME
+        if isinstance(table.table, SourceTable) and not join.step.config.is_latest and (rows or is_new):
+            changed, dated = self._replay_versions(join, table, None if is_new else rows)
+            # A table need not be sorted by time, so its stored row may be any of the key's versions.
+            rows = {
+                key: row
+                for key, row in rows.items()
+                if key not in dated and not any(table.are_equal(row, it) for _, it in history.versions(key))
+            }
+        for key, row in rows.items():
+            history.replace_newest(key, row)
+        self._report(join, len(changed | rows.keys()))
+
+    def _replay_versions(
+        self, join: TableLookup, table: TableRows, wanted: Rows | None
+    ) -> tuple[set[bytes], set[bytes]]:
+        """Take the versions of the `wanted` rows, or of all, from the table's topic, which has their times.
+        Return the keys that have changed, and those whose newest version was in the topic.
+        """
+        history, source = join.history, self._source_of(table.table)
+        known = {key: found[-1][0] for key in wanted or () if (found := history.versions(key))}
+        changed, dated = set[bytes](), set[bytes]()
+        for batch, keys in replay(source, self._read, table.derivations, reports_errors=False):
+            encode = skipping_none(table.step.value.encode_state)
+            values = join.raw_values(batch, 1) or map_column(encode, batch.values)[0]
+            missing = []
+            for index, (key, row, time) in enumerate(zip(keys, values, batch.row_times(), strict=True)):
+                if key in known:
+                    if history.replace(key, time, row):
+                        changed.add(key)
+                    if time == known[key]:
+                        dated.add(key)
+                elif wanted is None or key in wanted:
+                    missing.append(index)
+            if added := [keys[index] for index in missing]:
+                join.add_versions(batch.with_values(values).take(missing), added)
+                join.finish()
+                changed.update(added)
+                dated.update(added)
+        return changed, dated
+
+    # --- joins of two tables ---
+
+    def _fill_table_join(self, join: TableJoin) -> None:
+        sides = [
+            TableRows(each, self._operators).differing(
+                join, partial(join.row, side), is_new=join.step in self._new
+            )
+            for side, each in enumerate(join.step.inputs)
+        ]
+        if keys := list(sides[0] | sides[1]):
+            pairs = [[rows.get(key, join.row(side, key)) for side, rows in enumerate(sides)] for key in keys]
+            batch = Columns(list(map(join.step.key.decode, keys)), pairs, [self._time] * len(keys))
+            with self._only_to_sinks(self._plan.new_sinks[join.step.topic] if join.step in self._new else ()):
+                join.replace_pairs(batch)
+        self._report(join, len(keys))
+
+    @contextmanager
+    def _only_to_sinks(self, new_sinks: Collection[str]) -> Iterator[None]:
+        """Within the block, results reach only `new_sinks` and the topics of tables, where a repeated row
+        does no harm. Later joins are filled in their turn.
+        """
+        reached: set[Step] = set()
+        for step in reversed(self._operators):
+            is_target = step.role is Role.SINK and (step.is_table or step.topic in new_sinks)
+            leads_on = any(each.step in reached for each, _ in self._operators[step].outputs)
+            if is_target or (leads_on and step.role not in STATEFUL):
+                reached.add(step)
+        outputs = {each: each.outputs for each in self._operators.values()}
+        for each in outputs:
+            each.outputs = [(output, side) for output, side in each.outputs if output.step in reached]
+        try:
+            yield
+        finally:
+            for each, all_outputs in outputs.items():
+                each.outputs = all_outputs
+
+    def _fill_left_rows(self, join: Results) -> None:
+        references = operator_of(self._operators, join.step.inputs[0], ForeignKeys)
+        table, is_new = TableRows(references.step.inputs[0], self._operators), join.step in self._new
+        rows = table.differing(join, join.left_row, is_new=is_new)
+        if not is_new:  # A row for which `on` fails has no copy, and has been reported.
+            absent = [key for key in rows if join.left_row(key) is None]
+            _, errors = map_column(references.foreign_key_of, [rows[key] for key in absent])
+            for index in errors:
+                del rows[absent[index]]
+        self._send(table, rows, references)
+
+    def _send(self, table: TableRows, rows: Rows, join: StatefulOperator) -> None:
+        if rows:
+            batch = table.as_batch(rows, self._time)
+            join.receive(join.call_for_rows(skipping_none(table.step.value.decode), batch, batch.values), 0)
+        self._report(join, len(rows))
+
+    def _source_of(self, table: StatefulOperator) -> Source:
+        return operator_of(self._operators, table.step.inputs[0], Source)
+
+    def _report(self, join: StatefulOperator, rows: int) -> None:
+        if rows:
+            _logger.info(
+                "step '%s' has taken %d new or changed rows from its tables in partition %d",
+                join.step.name,
+                rows,
+                join.context.partition,
+            )

@@ -1,0 +1,173 @@
+"""Checks a program against the cluster and its earlier runs, and plans its deployment. It changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable
+from dataclasses import dataclass
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.offsets import confirmed_ends
+from streamkeep.streams.engine.step import STATEFUL
+from streamkeep.streams.errors import StateError, TopologyError
+from streamkeep.streams.options import Options
+from streamkeep.streams.runtime import offset_copies, state_marks
+from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
+from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
+from streamkeep.streams.topology.about import About, about, changed_steps, check_compatible, successor
+from streamkeep.streams.topology.changes import Change, describe_changes
+from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.layout import Layout, external_topics
+from streamkeep_common.seams.clock import Clock
+from streamkeep_common.topics import offsets_topic
+
+_DEAD_MEMBER_S = 0.5
+"""Roughly how long a killed process is still listed as a member of its consumer group."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A deployment that the stored state allows. `stored` is None for an application that has never run."""
+
+    layout: Layout
+    stored: About | None
+    current: About
+    named: list[str]
+    """The topics that the program uses."""
+    existing: dict[str, int]
+    """The partition counts of the topics that exist."""
+
+    @property
+    def changes(self) -> list[Change]:
+        return describe_changes(self.layout, self.stored, self.current)
+
+    @property
+    def changed_steps(self) -> list[str]:
+        return [] if self.stored is None else sorted(changed_steps(self.stored, self.current))
+
+    @property
+    def needs_stop(self) -> bool:
+        """Return whether the processes of the recorded version must stop first."""
+        is_same = self.stored is None or self.stored.fingerprint == self.current.fingerprint
+        return not is_same or bool(self.changed_steps)
+
+    def can_run_beside(self, client_id: str) -> bool:
+        return not self.changed_steps and client_id.startswith(self.current.fingerprint)
+
+
+async def plan_deployment(client: Client, graph: Graph, options: Options) -> Plan:
+    """Raise TopologyError or StateError unless the program fits its topics and its stored state."""
+    admin, registry = ClusterAdmin(client), Registry(client, graph.app)
+    stored = await registry.about()
+    named = [*(step.topic for step in graph.steps), *graph.global_topics]
+    named = list(filter(None, [*named, registry.topic, offsets_topic(graph.app), options.dead_letter_topic]))
+    recorded = [] if stored is None else list(stored.internal)
+    existing = await partition_counts(admin, named + recorded)
+    looked_up = (topic for topic in graph.global_topics if topic not in graph.output_topics)
+    await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)
+    layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})
+    current = about(layout)
+    current.dead_letters = options.dead_letter_topic
+    if stored is None:
+        await _check_never_ran(admin, registry, graph)
+    else:
+        records = StoredRecords(client, graph.app, existing)
+        baseline = await records.baseline(stored, current)
+        deleted = [topic for topic in recorded if topic not in existing]
+        check_compatible(graph.app, baseline, current, deleted)
+        current = successor(baseline, current)
+        current.replaced = await records.replaced(baseline, current)
+    return Plan(layout, stored, current, named, existing)
+
+
+async def check_members(registry: Registry, clock: Clock, fits: Callable[[str], bool]) -> None:
+    """Raise TopologyError if the consumer group has a member whose client id does not fit."""
+    for wait_s in (0, _DEAD_MEMBER_S):
+        await clock.sleep(wait_s)
+        incompatible = [each for each in await registry.members() if not fits(each.client_id)]
+        if not incompatible:
+            return
+    raise TopologyError(
+        f"the name '{registry.app}' is in use by a program with different topics, stateful steps, state "
+        f"fields or `until` argument of run() (member {incompatible[0].member_id}, client "
+        f"{incompatible[0].client_id})",
+        advice=f"Choose another name, or stop all processes of the old version first. {MEMBERS_LINGER}",
+    )
+
+
+async def plan_takeover(client: Client, graph: Graph, options: Options) -> Plan:
+    """Like `plan_deployment`, but also refuse to change a step's state while old processes are running. Their
+    client ids do not show nested fields.
+    """
+    plan = await plan_deployment(client, graph, options)
+    if not plan.changed_steps:
+        return plan
+    try:
+        await check_members(Registry(client, graph.app), client.clock, plan.can_run_beside)
+    except TopologyError:
+        # The members may be of this version, which one of them has recorded since.
+        plan = await plan_deployment(client, graph, options)
+        if plan.changed_steps:
+            raise
+        return plan
+    return await plan_deployment(client, graph, options)  # The last old process may have stored more.
+
+
+async def check_deployment(client: Client, graph: Graph, options: Options) -> Plan:
+    """Like `plan_deployment`, with the checks of offsets that a process makes when it starts its tasks."""
+    plan = await plan_deployment(client, graph, options)
+    if plan.stored is not None and not await Registry(client, graph.app).members():
+        await _check_offsets(client, plan)
+    return plan
+
+
+async def _check_offsets(client: Client, plan: Plan) -> None:
+    """Raise StateError if the offsets of a stopped application do not belong to its changelogs."""
+    app = plan.layout.graph.app
+    if offsets_topic(app) not in plan.existing or not plan.current.internal:
+        return
+    group = await state_marks.group_offsets(ClusterAdmin(client), app)
+    marks, copies = (
+        state_marks.StateMarks(client, plan.current.added),
+        offset_copies.OffsetCopies(client, app),
+    )
+    for spec in plan.layout.tasks:
+        inputs = [each for each in spec.inputs if each.topic in plan.existing]
+        offsets = await copies.fill({each: group.get(each) for each in inputs})
+        ends = await confirmed_ends(client, [each for each in spec.changelogs if each.topic in plan.existing])
+        why = state_marks.differs_from_copies(offsets, await copies.read(inputs))
+        if why := why or await marks.begin(spec, offsets, ends):
+            raise state_marks.separation_error(app, why)
+
+
+async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph) -> None:
+    """Raise StateError if a stateful application has offsets although the cluster has no record of it."""
+    if not any(step.role in STATEFUL for step in graph.steps):
+        return
+    # Another process may have deployed it and committed since the first look.
+    if (
+        await state_marks.has_committed(admin, graph.app, external_topics(graph))
+        and not await registry.about()
+    ):
+        raise StateError(
+            f"application '{graph.app}' has offsets, but its topic {registry.topic} is gone or empty, as "
+            "after a restore or a failover without its state",
+            advice=f"Restore its topics {graph.app}.* together with its inputs, or start from the beginning "
+            f"with `streamctl group delete {graph.app}`.",
+        )
+
+
+async def _check_none_hidden(
+    admin: ClusterAdmin, app: str, topics: Iterable[str], existing: Container[str]
+) -> None:
+    """Raise TopologyError if a needed topic is not in `existing` but may merely be hidden by an ACL.
+    Otherwise the user would wrongly be told to create the topic or to reset the application.
+    """
+    for topic in topics:
+        if topic not in existing and await may_be_hidden(admin, topic):
+            raise TopologyError(
+                f"application '{app}' needs topic '{topic}', which is not visible to this principal: "
+                "an ACL denies access to it, or it does not exist",
+                advice=ADVICE,
+            )

@@ -1,0 +1,94 @@
+"""Describes what a deployment changes, for the application's log and for `streamctl streams check`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.topology.about import About, InternalTopic, kept_aggregates, misfit
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.reprocessing import after_sessions, earliest_windows
+
+
+class Change(NamedTuple):
+    """`is_exact` is False if the results can differ from those of a fresh run over the same input."""
+
+    text: str
+    is_exact: bool = True
+
+
+def describe_changes(layout: Layout, stored: About | None, current: About) -> list[Change]:
+    if stored is None:
+        return [Change("it starts for the first time, and reads its inputs from the beginning")]
+    changes = list(_topic_changes(stored, current))
+    changes += _undone(stored, current)
+    is_reset = stored.reprocessing is not None and stored.reprocessing.is_pending
+    if is_reset:
+        changes += _reprocessing(layout, current)
+    for step in (each for each in layout.graph.steps if each.role in STATEFUL):
+        new = current.internal[step.topic]
+        if step.topic in stored.internal:
+            changes += _additions(stored.internal[step.topic], new)
+        elif not is_reset or new.kind == "other":
+            changes += _new_step(step)
+    return changes
+
+
+def _topic_changes(stored: About, current: About) -> Iterator[Change]:
+    for topic in sorted(set(current.sources) - set(stored.sources)):
+        yield Change(f"the new input '{topic}' is read from its beginning, or from where it was last left")
+    for topic in sorted(set(stored.sources) - set(current.sources)):
+        yield Change(f"topic '{topic}' is no longer read")
+    for topic in sorted(set(current.sinks) - set(stored.sinks)):
+        yield Change(f"the new output '{topic}' gets the results from now on", is_exact=False)
+    for topic in sorted(set(stored.sinks) - set(current.sinks)):
+        yield Change(f"topic '{topic}' is no longer written")
+
+
+def _undone(stored: About, current: About) -> Iterator[Change]:
+    for topic, old in stored.internal.items():
+        new = current.internal.get(topic)
+        if new is None:
+            yield Change(f"topic '{topic}' is deleted; step '{old.step}' has nothing in it")
+        elif misfit(old, new):
+            yield Change(f"the last change of step '{old.step}' is undone; it has stored nothing since")
+
+
+def _new_step(step: Step) -> Iterator[Change]:
+    name = f"step '{step.name}'"
+    if step.role is Role.TABLE:
+        yield Change(f"{name} is filled from topic '{step.inputs[0].topic}'")
+    elif step.role is Role.LOOKUP:
+        yield Change(f"{name} is filled from the rows of '{step.inputs[1].name}'")
+    elif step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY):
+        if step.is_table:
+            yield Change(f"{name} is filled from the rows of its tables, and writes their results")
+    elif step.role is not Role.ORDER:
+        yield Change(f"{name} starts empty, so its results lack the earlier records", is_exact=False)
+
+
+def _additions(old: InternalTopic, new: InternalTopic) -> Iterator[Change]:
+    for name in sorted(new.aggregates.keys() - set(kept_aggregates(old, new))):
+        yield Change(
+            f"aggregate '{name}' of step '{new.step}' starts from now; the others keep their values",
+            is_exact=False,
+        )
+    for name in sorted(set(new.fields or ()) - set(old.fields or ())):
+        yield Change(f"state field '{name}' of step '{new.step}' starts from its default", is_exact=False)
+
+
+def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
+    assert current.reprocessing is not None
+    yield Change(f"it reprocesses from {time_text(current.reprocessing.since_ms)}, and reads tables whole")
+    for step, time in earliest_windows(layout, current.reprocessing).items():
+        text = f"step '{step.name}' emits only windows that begin at or after {time_text(time)}"
+        if after_sessions(step):
+            text += ", and they lack the sessions that began before the time of the reset"
+        yield Change(text, is_exact=time == current.reprocessing.since_ms)
+
+
+def time_text(time_ms: int) -> str:
+    moment = datetime.fromtimestamp(time_ms / 1_000, UTC)
+    return moment.isoformat(timespec="milliseconds" if time_ms % 1_000 else "seconds").replace("+00:00", "Z")
