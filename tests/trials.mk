@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues later-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds benchmarks drills gateway endurance size forks migrations share-groups network
+	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -127,6 +127,9 @@ installation: dist ## Install from each wheel and from a Git URL outside the che
 benchmarks: setup ## Streamkeep's side of every benchmark at a tiny size; needs java, mvn, micromamba and ip
 	tests/connectors/servers.sh
 	$(BIN)/pytest -n auto --dist worksteal -q --durations 5 tests/bench/tiny_trial.py
+
+shifted-seeds: setup ## The simulated tests with other seeds than their own (SEED_SHIFT)
+	SEED_SHIFT=$(or $(SEED_SHIFT),1000) $(BIN)/pytest -n auto -q tests/simulated --ignore tests/simulated/contracts
 
 pinned-seeds: setup ## Seeds of the replication world that once failed
 	$(BIN)/pytest -n auto -q tests/trials/pinned_seeds_trial.py

@@ -19,6 +19,7 @@ jobs:
         # The run's number gives each night seeds that no earlier night had.
         goal:
           - sim SEEDS=5000 FROM=${{ github.run_number }}0000
+          - trial NAME=shifted-seeds SEED_SHIFT=${{ github.run_number }}000
           - connectors
           - trial NAME=newest-python
           - trial NAME=mutants

@@ -631,6 +631,7 @@ SHAPES: Mapping[str, Shape] = {
     "broker log-dirs": [{"broker": "number", **_LOG_DIR}],
     "broker drain": [_MOVE],
     "broker decommission": [_MOVE],
+    "broker set-aside": {"set_aside": ["number"], "still_led": "number"},
     "broker take-back": {"taken_back": ["number"]},
     "quorum status": _QUORUM,
     "quorum add": _QUORUM,

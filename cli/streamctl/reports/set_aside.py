@@ -79,15 +79,18 @@ async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -
 async def _why_fenced(cluster: Cluster, broker: BrokerInfo) -> Problem | None:
     """Return a notice if a fenced broker answers, because a restart is then not what it needs."""
     from streamkeep import StreamkeepError
+    from streamkeep.errors import AuthenticationFailedError
     from streamkeep_proto.v1.broker_pb2 import STALLED
 
+    name, machine = str(broker.broker_id), broker.address.rpartition(":")[0]
+    running = f"broker {name} is fenced, but running on {machine}"
     try:
         async with asyncio.timeout(ASK_FENCED_S):
             dirs = await cluster.admin.describe_log_dirs(broker.broker_id)
+    except AuthenticationFailedError as error:
+        return Notice("link", name, f"{running}: {error.message or error}")
     except (StreamkeepError, TimeoutError):
         return None
-    name, machine = str(broker.broker_id), broker.address.rpartition(":")[0]
-    running = f"broker {name} is fenced, but running on {machine}"
     if stalled := [each.path for each in dirs if each.state == STALLED]:
         return Notice("disk", name, f"{running}, where flushes of {stalled[0]} do not end")
     return Notice(

@@ -66,12 +66,14 @@ def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -
 
 
 def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:
-    """Yield a notice for each server that rejects its TLS files. It works until it restarts."""
+    """Yield a notice for each server whose TLS files are unusable. It may still have earlier ones."""
     for number, settings in servers.items():
         if isinstance(settings, StreamkeepError):
             yield Notice(role, str(number), f"could not check its TLS files: {settings.message or settings}")
             continue
         for each in settings.values():
             if each.problem:
-                text = f"rejects its new TLS files ({each.name}), and keeps the previous ones: {each.problem}"
+                text = (
+                    f"has unusable TLS files ({each.name}): {each.problem}; replace them, without a restart"
+                )
                 yield Notice(role, str(number), text)

@@ -79,7 +79,8 @@ def alter_set_aside(
     if request.set_aside:
         if both := [each for each in request.set_aside if image.brokers[each].machine in machines]:
             raise InvalidRequestError(
-                f"the machine of broker {both[0]} cannot be both set aside and taken back"
+                f"the machine of broker {both[0]} cannot be both set aside and taken back",
+                advice="Name it only once.",
             )
         answer.set_aside[:] = _set_aside_by_hand(draft, request.set_aside, now_ms, leaving)
         answer.still_led = sum(draft.image.leader_counts.get(each, 0) for each in answer.set_aside)
@@ -94,7 +95,7 @@ def _set_aside_by_hand(
     check_level(image, MANUAL_SET_ASIDE_FEATURE_LEVEL, "setting a broker aside by hand")
     if image.set_aside_disabled:
         raise InvalidRequestError(
-            "setting brokers aside is switched off: run `streamctl cluster set-aside on` first"
+            "setting brokers aside is switched off", advice="Run `streamctl cluster set-aside on` first."
         )
     machines = {image.brokers[each].machine for each in named}
     shards = sorted(key for key, each in image.brokers.items() if each.machine in machines)
@@ -117,7 +118,8 @@ def _check_minority(image: ClusterImage, machines: set[tuple[str, int]], leaving
     if not is_minority(aside, running | aside):
         raise InvalidRequestError(
             f"more machines must stay in service than are set aside, but this would leave "
-            f"{len(running - aside)} in service and {len(aside)} aside: start or take back another broker"
+            f"{len(running - aside)} in service and {len(aside)} aside",
+            advice="Start or take back another broker first.",
         )
 
 

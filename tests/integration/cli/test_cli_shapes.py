@@ -34,6 +34,7 @@ CALLS = {
     "cluster health": ["--wait"],
     "cluster features": [],
     "cluster set-aside": ["on"],
+    "broker set-aside": ["1", "--dry-run"],
     "broker take-back": ["1"],
     "cluster upgrade": ["--dry-run"],
     "bench produce": ["form", "--records", "1500"],

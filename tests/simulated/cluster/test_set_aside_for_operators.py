@@ -1,6 +1,7 @@
 """Operators are told which machine is sick and why, can step in, and can go on with their procedures."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -13,6 +14,7 @@ from streamctl.reports.health import check_health
 from streamctl.reports.problems import Notice, faults, passing
 from streamkeep import Producer
 from streamkeep.errors import (
+    AuthenticationFailedError,
     InvalidRequestError,
     NotEnoughReplicasError,
     UnknownBrokerError,
@@ -111,6 +113,11 @@ def test_a_fenced_broker_that_is_running_is_told_from_one_that_is_down():
         await asyncio.sleep(10)
         (cause,) = await causes()
         assert "running on broker-2" in cause and "cannot reach the coordinators" in cause
+        expired = AuthenticationFailedError("its certificate has expired")
+        with patch.object(ward.admin, "describe_log_dirs", side_effect=expired):
+            assert await causes() == [
+                "broker 2 is fenced, but running on broker-2: its certificate has expired"
+            ]
         ward.brokers[2].kill()
         assert await causes() == []
 
