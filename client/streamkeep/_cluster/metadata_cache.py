@@ -12,6 +12,7 @@ from contextlib import suppress
 from streamkeep._cluster.cluster_view import ClusterView, TopicView
 from streamkeep._cluster.connections import OwnLoop
 from streamkeep._cluster.coordinators import Coordinators, Target
+from streamkeep._cluster.known_hosts import KnownHosts
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
@@ -79,6 +80,7 @@ class MetadataCache:
 
     def __init__(self, coordinators: Coordinators, loop: OwnLoop, clock: Clock, rng: random.Random) -> None:
         self.view = ClusterView()
+        self.group_hosts, self.transaction_hosts = KnownHosts(), KnownHosts()
         self._coordinators = coordinators
         self._loop = loop
         self._clock = clock
@@ -244,6 +246,8 @@ class MetadataCache:
             if self._asking is not None:
                 self._asking.cancel()
                 await asyncio.wait([self._asking])
+            await self.group_hosts.close()
+            await self.transaction_hosts.close()
         finally:
             self._end_round(self._next_round, ClosedError("the client was closed"))
             self._notify()  # otherwise tasks that wait for a leader would hang

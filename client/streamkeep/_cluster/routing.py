@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from streamkeep._cluster.client import BROKER_TIMEOUT_S, Client
 from streamkeep._cluster.cluster_view import NO_ADDRESS, TopicView
 from streamkeep._cluster.coordinators import Target
+from streamkeep._cluster.known_hosts import Answer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     LeaderNotAvailableError,
@@ -28,7 +29,13 @@ from streamkeep_common.methods import FIND_GROUP_HOSTS, FIND_TRANSACTION_HOSTS
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams.network import UnaryMethod
 from streamkeep_proto.v1 import errors_pb2
-from streamkeep_proto.v1.coordinator_pb2 import FindGroupHostsRequest, FindTransactionHostsRequest, GroupHost
+from streamkeep_proto.v1.coordinator_pb2 import (
+    FindGroupHostsRequest,
+    FindTransactionHostsRequest,
+    GroupHost,
+    TransactionHost,
+)
+from streamkeep_proto.v1.errors_pb2 import LeaderHint
 
 ITEMS_PER_REQUEST = 1_000
 """The most partitions or groups that the client puts in one request. Brokers accept 10,000, but a smaller
@@ -239,20 +246,34 @@ async def find_hosts(
 
     If the cluster has never had a group, this call creates the internal topic that stores groups. With
     `existing_only`, it returns UnknownGroupError for every group of such a cluster instead. Raises if the
-    lookup request itself fails.
+    lookup request itself fails, and not all hosts are known from earlier ones.
     """
-    found: dict[str, str | StreamkeepError] = {}
-    for part in _split(list(groups)):
+
+    async def look_up(part: list[str], timeout_s: float) -> Answer:
         request = FindGroupHostsRequest(groups=part, existing_only=existing_only)
         response = await _look_up(client, FIND_GROUP_HOSTS, request, timeout_s)
-        found |= {host.group: _address(host) for host in response.hosts}
-    return {group: found.get(group, UnknownGroupError(f"there is no group '{group}'")) for group in groups}
+        hosts = {host.group: _leader(host, f"group '{host.group}'") for host in response.hosts}
+        unknown = {
+            each: UnknownGroupError(f"there is no group '{each}'") for each in part if each not in hosts
+        }
+        return Answer(hosts | unknown, response.stale)
+
+    found: dict[str, LeaderHint | StreamkeepError] = {}
+    for part in _split(list(groups)):
+        found |= await client.metadata.group_hosts.find(part, partial(look_up, part), timeout_s)
+    return {group: _address(found[group]) for group in groups}
 
 
-def _address(host: GroupHost) -> str | StreamkeepError:
+def _leader(host: GroupHost | TransactionHost, hosted: str) -> LeaderHint | StreamkeepError:
     if host.error.code != errors_pb2.NONE:
         return from_proto(host.error)
-    return host.leader.address or LeaderNotAvailableError(f"no broker currently hosts group '{host.group}'")
+    return (
+        host.leader if host.leader.address else LeaderNotAvailableError(f"no broker currently hosts {hosted}")
+    )
+
+
+def _address(leader: LeaderHint | StreamkeepError) -> str | StreamkeepError:
+    return leader if isinstance(leader, StreamkeepError) else leader.address
 
 
 async def _look_up(client: Client, method: UnaryMethod[Q, M], request: Q, timeout_s: float) -> M:
@@ -312,13 +333,17 @@ def transaction_host(client: Client, transactional_id: str, *, existing_only: bo
     lookup never creates the internal topic that stores transaction state.
     """
     request = FindTransactionHostsRequest(transactional_ids=[transactional_id], existing_only=existing_only)
+    hosted = f"transactional id '{transactional_id}'"
 
-    async def find(timeout_s: float) -> str:
+    async def look_up(timeout_s: float) -> Answer:
         response = await _look_up(client, FIND_TRANSACTION_HOSTS, request, timeout_s)
-        if not response.hosts:
-            raise UnknownTransactionalIdError(f"there is no transactional id '{transactional_id}'")
-        raise_if_error(response.hosts[0].error)
-        return response.hosts[0].leader.address
+        hosts = response.hosts
+        host = _leader(hosts[0], hosted) if hosts else UnknownTransactionalIdError(f"there is no {hosted}")
+        return Answer({transactional_id: host}, response.stale)
+
+    async def find(timeout_s: float) -> str | StreamkeepError:
+        hosts = await client.metadata.transaction_hosts.find([transactional_id], look_up, timeout_s)
+        return _address(hosts[transactional_id])
 
     return Host(client, find)
 
