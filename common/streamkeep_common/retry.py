@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.network import OUTAGE_AFTER_MS
 
 T = TypeVar("T")
 
@@ -23,6 +24,8 @@ class RetryPolicy:
 
     first_wait_ms: int = 50
     max_wait_ms: int = 1_000
+    outage_wait_ms: int = 0
+    """If set, the wait of a `Backoff` whose waits have added up to OUTAGE_AFTER_MS, to save CPU time."""
     budget_ms: int = 30_000
     """How long after the first attempt a retry may still begin. After that, the last error is raised."""
 
@@ -46,16 +49,21 @@ class Backoff:
     def __init__(self, policy: RetryPolicy, rng: random.Random) -> None:
         self._policy = policy
         self._rng = rng
+        self._waited_s = 0.0
         self._failures = 0
 
     def next_wait_s(self) -> float:
         """Count one more failure, and return the seconds to wait before the next attempt."""
+        if self._policy.outage_wait_ms and self._waited_s * 1_000 >= OUTAGE_AFTER_MS:
+            return self._policy.outage_wait_ms * self._rng.uniform(0.8, 1.0) / 1_000
+        wait_s = self._policy.wait_s(self._failures, self._rng)
         self._failures += 1
-        return self._policy.wait_s(self._failures - 1, self._rng)
+        self._waited_s += wait_s
+        return wait_s
 
     def reset(self) -> None:
         """Reset the backoff delay to its initial value, after a success."""
-        self._failures = 0
+        self._failures, self._waited_s = 0, 0.0
 
 
 def is_retriable(error: BaseException) -> bool:

@@ -34,14 +34,14 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     SessionResponse,
 )
 
-RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
+RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500, outage_wait_ms=1_000)
 """The backoff between attempts to connect to one coordinator. The attempts continue without a time limit."""
 
-SEARCH = RetryPolicy(first_wait_ms=50, max_wait_ms=150)
+SEARCH = RetryPolicy(first_wait_ms=50, max_wait_ms=150, outage_wait_ms=500)
 """The backoff after all coordinators have been tried without success.
 
-It is short because a newly active coordinator may fence a broker that has not reconnected within
-`session_reopen_ms`, which is 700 ms by default.
+It is short even in an outage, because a newly active coordinator may fence a broker that has not reconnected
+within `session_reopen_ms`, which is 700 ms by default.
 """
 
 # A registration can be slow: the coordinator responds only after committing it, along with a new leader epoch

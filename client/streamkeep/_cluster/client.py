@@ -64,9 +64,10 @@ class Client:
         self.request_timeout_s = request_timeout_ms / 1_000
         addresses = parse_bootstrap(bootstrap)
         self.loop = OwnLoop("client", partial(_check_process, addresses) if network is None else None)
+        on_servers = _remember_names if _uses_grpc(addresses, network) else None
         network = _network_of(addresses, network, ClientSecurity(tls, credentials), client_id)
         self.connections = Connections(network, self.loop)
-        self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng)
+        self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng, on_servers)
         self.metadata = MetadataCache(self.coordinators, self.loop, self.clock, self.rng)
         self._closed = False
         self._ended = asyncio.Event()
@@ -140,6 +141,12 @@ def _real_clock() -> Clock:
     from streamkeep_common.seams.real.clock import RealClock
 
     return RealClock()
+
+
+def _remember_names(cluster_id: str, addresses: Sequence[str]) -> None:
+    from streamkeep_common.seams.tcp.resolver import RESOLVER
+
+    RESOLVER.remember(cluster_id, addresses)
 
 
 def _uses_grpc(addresses: Sequence[str], given: Network | None) -> bool:

@@ -33,6 +33,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.methods import GET_METADATA
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.failures import NO_SUCH_NAME, SERVER_EXPIRED
 from streamkeep_common.seams.network import RpcError, Status, UnaryMethod
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, GetMetadataResponse
 
@@ -57,7 +58,7 @@ _LATER = (
 """Errors after which another coordinator, or the same one later, may succeed. If the coordinators fail with
 different errors, the user is shown the one that comes first here.
 """
-_NO_LISTENER = {"Connection refused": "connection refused", "Domain name not found": "no such host"}
+_NO_LISTENER = {"Connection refused": "connection refused", NO_SUCH_NAME: "no such host"}
 """The text to show users for each network error that means that no server is listening."""
 _SILENT = "before receiving SETTINGS"
 _NOT_GRPC = "Failed parsing HTTP/2"
@@ -101,11 +102,19 @@ class Coordinators:
     `no_listener_timeout_s` is how long to keep trying while nothing listens at any of the addresses, counted
     from the first request. It is unlimited by default, because a program may start before its cluster. It no
     longer applies once a coordinator has responded.
+
+    `on_servers` gets the cluster id and the servers' addresses from each metadata response.
     """
 
     def __init__(
-        self, bootstrap: Sequence[str], connections: Connections, clock: Clock, rng: random.Random
+        self,
+        bootstrap: Sequence[str],
+        connections: Connections,
+        clock: Clock,
+        rng: random.Random,
+        on_servers: Callable[[str, Sequence[str]], None] | None = None,
     ) -> None:
+        self._on_servers = on_servers
         self.bootstrap = tuple(bootstrap)
         self.cluster_id = ""
         self.no_listener_timeout_s = float("inf")
@@ -203,7 +212,8 @@ class Coordinators:
     def _judge(self, error: StreamkeepError) -> Verdict:
         if isinstance(error, _LATER):
             return Verdict.ELSEWHERE if _no_listener(error) and self._waited_long_enough() else Verdict.LATER
-        return Verdict.ELSEWHERE if isinstance(error, _ELSEWHERE) else Verdict.FINAL
+        concerns_one = isinstance(error, _ELSEWHERE) or SERVER_EXPIRED in error.message
+        return Verdict.ELSEWHERE if concerns_one else Verdict.FINAL
 
     def _waited_long_enough(self) -> bool:
         """Return whether `no_listener_timeout_s` has passed without any response from the cluster."""
@@ -270,6 +280,10 @@ class Coordinators:
         self.cluster_id = response.cluster_id
         members = [coordinator.address for coordinator in response.coordinators]
         self._trusted |= {address, *members}
+        if self._on_servers is not None:
+            self._on_servers(
+                self.cluster_id, [address, *members, *(each.address for each in response.brokers)]
+            )
         if version >= self._newest:
             self._newest = version
             self._addresses.learn(members)

@@ -15,6 +15,7 @@ NOT_CONNECTED: Final = "failed to connect"
 """In the error of a call for which no connection could be made, so that nothing was sent."""
 NO_SUCH_NAME: Final = "Domain name not found"
 NO_LOOKUP: Final = "DNS resolution failed"
+SERVER_EXPIRED: Final = "is not trusted: certificate has expired"
 
 _CERTIFICATE: Final = re.compile(r"(?<![\w.-])(certificate|TLS|SSL)(?![a-z0-9.-])")
 _SILENCE: Final = re.compile(r"timed out|timeout|unreachable|no route|sent nothing", re.IGNORECASE)

@@ -34,6 +34,8 @@ KEEPALIVE_MS: Final = 10_000
 """How long a gRPC connection may be idle before a keepalive ping is sent."""
 KEEPALIVE_TIMEOUT_MS: Final = 5_000
 CONNECT_TIMEOUT_MS: Final = 5_000
+OUTAGE_AFTER_MS: Final = 10_000
+"""Failures that last this long are no failover, so attempts to connect slow down."""
 
 Pieces = tuple[bytes, ...]
 """A serialized message kept in pieces, so that its large fields need not be copied."""
@@ -217,7 +219,7 @@ class Channel(Protocol):
         ...
 
     async def close(self) -> None:
-        """Cancel all calls and streams in flight."""
+        """Cancel all calls and streams in flight, and stop dialing."""
         ...
 
 

@@ -7,10 +7,10 @@ import logging
 from typing import Final
 
 from streamkeep_common.record_network import RecordNetwork
-from streamkeep_common.seams import Network
+from streamkeep_common.seams import Network, RpcError, Status
 from streamkeep_common.seams.real.client_network import ClientNetwork
 from streamkeep_common.seams.real.clock import RealClock
-from streamkeep_common.seams.tls.contexts import TlsContexts
+from streamkeep_common.seams.tls.contexts import LoadedTls, TlsContexts
 from streamkeep_common.seams.tls.files import Tls
 from streamkeep_common.security.authenticating import AuthenticatingChannel, NamedChannel
 from streamkeep_common.security.credentials import Credentials
@@ -43,7 +43,20 @@ def client_network(tls: Tls | None, credentials: Credentials | None, client_id: 
 
 def server_network(contexts: TlsContexts, transport: Network) -> Network:
     """Wrap a server's transport so that its calls to other servers reload TLS files and log rejections."""
-    return TlsNetwork(transport, contexts, RefusalLog(_logger).warn)
+    return _BetweenServers(transport, contexts, RefusalLog(_logger).warn)
+
+
+class _BetweenServers(TlsNetwork):
+    """A server passes errors on to its clients, which must not conclude that their own login has failed."""
+
+    async def explain(self, address: str, error: RpcError, loaded: LoadedTls) -> RpcError:
+        error = await super().explain(address, error, loaded)
+        if error.status is not Status.UNAUTHENTICATED:
+            return error
+        return RpcError(
+            Status.UNAVAILABLE,
+            f"a server's certificate was refused between servers, in a call to {address}: {error.detail}",
+        )
 
 
 class RefusalLog:

@@ -22,6 +22,7 @@ from streamkeep_common.seams import (
     StreamMethod,
     UnaryMethod,
 )
+from streamkeep_common.seams.failures import NOT_CONNECTED, SERVER_EXPIRED
 from streamkeep_common.seams.network import Q, R
 from streamkeep_common.seams.tls.contexts import LoadedTls, TlsContexts
 from streamkeep_common.seams.tls.diagnosis import diagnose
@@ -34,7 +35,6 @@ DIAGNOSIS_S: Final = 0.5
 CHECK_FILES_S: Final = 10.0
 """A channel that uses a client certificate checks at least this often whether the file has been replaced."""
 
-_NOT_CONNECTED: Final = "failed to connect"
 _NOT_REACHED: Final = re.compile(r"connection refused|timed out|timeout|unreachable|no route", re.IGNORECASE)
 """Matches gRPC's messages for failures that precede the TLS handshake."""
 
@@ -52,24 +52,28 @@ class TlsNetwork:
         self.serve_bytes = inner.serve_bytes
         self.inner = inner
         self.contexts = contexts
+        self.has_worked = False
+        """Whether a call has succeeded. A server's expired certificate is then an outage, and no mistake."""
         self._on_refused = on_refused
-        self._diagnoses: dict[str, tuple[float, LoadedTls, str]] = {}
+        self._diagnoses: dict[str, tuple[float, LoadedTls, RpcError | None]] = {}
 
     def dial(self, address: str) -> Channel:
         return _Channel(address, self)
 
     async def explain(self, address: str, error: RpcError, loaded: LoadedTls) -> RpcError:
-        """Return an UNAUTHENTICATED error with the cause if TLS made a call fail, and otherwise `error`."""
-        may_be_tls = _NOT_CONNECTED in error.detail and not _NOT_REACHED.search(error.detail)
+        """Return an error with the cause if TLS made a call fail, and otherwise `error`."""
+        may_be_tls = NOT_CONNECTED in error.detail and not _NOT_REACHED.search(error.detail)
         if may_be_tls and (cause := await self._diagnose(address, loaded)):
-            error = RpcError(Status.UNAUTHENTICATED, cause)
+            error = RpcError(cause.status, cause.detail)
         if error.status in (Status.UNAUTHENTICATED, Status.PERMISSION_DENIED):
             self._on_refused(f"a call to {address} was refused: {error.detail}")
+        if self.has_worked and SERVER_EXPIRED in error.detail:
+            return RpcError(Status.UNAVAILABLE, error.detail)
         return error
 
-    async def _diagnose(self, address: str, loaded: LoadedTls) -> str:
+    async def _diagnose(self, address: str, loaded: LoadedTls) -> RpcError | None:
         now_s = asyncio.get_running_loop().time
-        until_s, made_with, cause = self._diagnoses.get(address, (0.0, None, ""))
+        until_s, made_with, cause = self._diagnoses.get(address, (0.0, None, None))
         if made_with is not loaded or now_s() >= until_s:
             cause = await diagnose(address, loaded)
             self._diagnoses[address] = now_s() + DIAGNOSIS_S, loaded, cause
@@ -115,7 +119,9 @@ class _Channel:
         release = used.use()
         try:
             marked = replace(method, headers=self._marked(method.headers))
-            return await used.channel.call(marked, request, timeout_s=timeout_s)
+            response = await used.channel.call(marked, request, timeout_s=timeout_s)
+            self._network.has_worked = True
+            return response
         except RpcError as error:
             release()
             explained = await self._explain(used, error)

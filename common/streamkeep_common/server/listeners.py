@@ -70,7 +70,7 @@ class Listeners:
         `protocol=kafka`. Raises OSError if an address cannot be bound.
         """
         default, *further = settings
-        services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})]
+        services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: partial(_who_am_i, image)}, {})]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
         serve = _serve_open
         if is_secured:
@@ -132,12 +132,16 @@ async def _serve_secured(
     return listener
 
 
-async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
+async def _who_am_i(
+    image: Callable[[], ClusterImage], request: WhoAmIRequest, info: CallInfo
+) -> WhoAmIResponse:
+    expected = request.expected_cluster_id
     return WhoAmIResponse(
         principal=info.principal,
         mechanism=info.mechanism,
         groups=sorted(info.groups),
         expires_ms=int(info.expires_ms) if info.expires_ms < 2**63 else 0,
+        is_expected_cluster=bool(expected) and expected == image().cluster_id,
     )
 
 

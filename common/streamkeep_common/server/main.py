@@ -16,10 +16,12 @@ from typing import NoReturn, Protocol, TypeVar
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Clock, Disk, Network, Workers
+from streamkeep_common.seams.names import Names
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.real.workers import RealWorkers
+from streamkeep_common.seams.tcp.resolver import RESOLVER
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.files import Tls
 from streamkeep_common.server import logs, process
@@ -90,6 +92,7 @@ class MakeServer(Protocol[S_contra]):
         metrics: Metrics,
         on_failure: process.OnFailure,
         origins: Mapping[str, Origin],
+        names: Names,
     ) -> process.Component: ...
 
 
@@ -122,6 +125,7 @@ def main(
             metrics=metrics,
             on_failure=on_failure,
             origins=origins,
+            names=RESOLVER,
         )
 
     process.run(

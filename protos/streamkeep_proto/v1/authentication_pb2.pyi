@@ -90,12 +90,17 @@ class WhoAmIRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    EXPECTED_CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    expected_cluster_id: _builtins.str
+    """Optional. A client that dials a name's last known address without TLS asks whether the server is of this cluster."""
     def __init__(
         self,
+        *,
+        expected_cluster_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected_cluster_id", b"expected_cluster_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -111,12 +116,15 @@ class WhoAmIResponse(_message.Message):
     MECHANISM_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
+    IS_EXPECTED_CLUSTER_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """The name that ACLs and quotas use, such as "User:alice"."""
     mechanism: _builtins.str
     """"certificate", "scram", "oidc" or "anonymous"."""
     expires_ms: _builtins.int
     """When the server stops accepting these credentials, in ms since 1970-01-01 UTC; 0 = never, or an older server."""
+    is_expected_cluster: _builtins.bool
+    """Whether `expected_cluster_id` was given, and is the id of this server's cluster. An older server never sets it."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The groups in the caller's token, as ACLs name them, such as "Group:oidc:sales". Sorted."""
@@ -128,10 +136,11 @@ class WhoAmIResponse(_message.Message):
         mechanism: _builtins.str = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
         expires_ms: _builtins.int = ...,
+        is_expected_cluster: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_ms", b"expires_ms", "groups", b"groups", "mechanism", b"mechanism", "principal", b"principal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_ms", b"expires_ms", "groups", b"groups", "is_expected_cluster", b"is_expected_cluster", "mechanism", b"mechanism", "principal", b"principal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

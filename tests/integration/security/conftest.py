@@ -4,7 +4,7 @@ from streamkeep_common.seams.real import client_network
 from streamkeep_common.security import jwks, passwords, revocation
 from tests.integration.security.world import WIRES, World
 
-ON_BOTH_CLIENTS = {"test_certificates", "test_passwords", "test_renewal", "test_tokens"}
+ON_BOTH_CLIENTS = {"test_certificates", "test_passwords", "test_redialing", "test_renewal", "test_tokens"}
 
 
 def pytest_generate_tests(metafunc):

@@ -87,3 +87,12 @@ async def test_an_error_of_another_kind_is_never_swallowed() -> None:
 
     with pytest.raises(RuntimeError, match="a bug"):
         await call_with_retries(broken, clock=ManualClock(), rng=random.Random(1), policy=POLICY)
+
+
+def test_a_backoff_slows_down_only_after_ten_seconds_of_failures() -> None:
+    backoff = Backoff(RetryPolicy(max_wait_ms=100, outage_wait_ms=1_000), random.Random(1))
+    for _ in range(2):
+        waits = [backoff.next_wait_s() for _ in range(300)]
+        assert 10 <= sum(each for each in waits if each <= 0.1) <= 10.1
+        assert 0.8 <= waits[-1] <= max(waits) <= 1
+        backoff.reset()

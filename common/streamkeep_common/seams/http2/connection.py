@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import socket
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Final, Protocol, cast
@@ -19,6 +18,7 @@ from h2.exceptions import NoSuchStreamError, ProtocolError
 from h2.settings import SettingCodes
 
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.seams.failures import NOT_CONNECTED
 from streamkeep_common.seams.http2.wire import Fields
 from streamkeep_common.seams.network import (
     CONNECT_TIMEOUT_MS,
@@ -27,8 +27,10 @@ from streamkeep_common.seams.network import (
     RpcError,
     Status,
 )
+from streamkeep_common.seams.redialing import OnFailure
 from streamkeep_common.seams.running_time import RunningTimeout
 from streamkeep_common.seams.tcp.addresses import connect, hang_up
+from streamkeep_common.seams.tcp.resolver import RESOLVER, host_of
 from streamkeep_common.seams.tls.contexts import LoadedTls
 from streamkeep_common.tasks import AutoResetEvent, start_task
 
@@ -80,10 +82,10 @@ class Http2Connection(asyncio.BufferedProtocol):
     """One attempt to connect, and the streams on it. They fail with UNAVAILABLE when it is lost."""
 
     def __init__(
-        self, address: str, tls: LoadedTls | None, on_close: Callable[[Http2Connection], object]
+        self, address: str, ips: Sequence[str], tls: LoadedTls | None, on_failure: OnFailure
     ) -> None:
         self.takes_streams = True
-        self._address, self._tls, self._on_close = address, tls, on_close
+        self._address, self._ips, self._tls, self._on_failure = address, ips, tls, on_failure
         authority = (tls.server_name if tls else None) or address
         self._origin = [(":scheme", "https" if tls else "http"), (":authority", authority)]
         self._h2 = H2Connection()
@@ -98,6 +100,10 @@ class Http2Connection(asyncio.BufferedProtocol):
         self._is_closed = False
         self._running = start_task(self._run())
 
+    @property
+    def has_streams(self) -> bool:
+        return bool(self._waiting or self._streams)
+
     def close(self, error: RpcError) -> None:
         """Close the connection now, and fail its streams with `error`."""
         if self._is_closed:
@@ -109,7 +115,6 @@ class Http2Connection(asyncio.BufferedProtocol):
         if self._transport is not None:
             hang_up(self._transport.get_extra_info("socket"))
             self._transport.abort()
-        self._on_close(self)
 
     # --- for streams ---
 
@@ -183,7 +188,8 @@ class Http2Connection(asyncio.BufferedProtocol):
 
     async def _run(self) -> None:
         try:
-            await connect(self._address, self._protocol, CONNECT_TIMEOUT_MS / 1_000)
+            ips = self._ips or (await RESOLVER.resolve(host_of(self._address), or_last_known=False)).ips
+            await connect(self._address, ips, self._protocol, CONNECT_TIMEOUT_MS / 1_000)
             async with RunningTimeout(CONNECT_TIMEOUT_MS / 1_000):
                 await self._greeted.wait()
             while True:
@@ -240,8 +246,11 @@ class Http2Connection(asyncio.BufferedProtocol):
             self._lose("connection closed")
 
     def _lose(self, reason: str) -> None:
-        what = "lost the connection" if self._greeted.is_set() else "failed to connect"
-        self.close(RpcError(Status.UNAVAILABLE, f"{what} to {self._address}: {reason}"))
+        what = "lost the connection" if self._greeted.is_set() else NOT_CONNECTED
+        error = RpcError(Status.UNAVAILABLE, f"{what} to {self._address}: {reason}")
+        if not (self._greeted.is_set() or self._is_closed):
+            self._on_failure(error)
+        self.close(error)
 
     def _wake_senders(self) -> None:
         for stream in self._streams.values():
@@ -266,8 +275,6 @@ def _take_frame(received: bytearray) -> bytes | None:
 
 def _reason(error: Exception) -> str:
     """Describe a failure in grpcio's words, by which the layers above recognize it."""
-    if isinstance(error, socket.gaierror):
-        return "Domain name not found"
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, OSError) and error.errno and not isinstance(error, ssl.SSLError):

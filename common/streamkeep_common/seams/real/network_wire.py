@@ -29,6 +29,9 @@ _COMMON_OPTIONS: Final[Options] = (
 
 CLIENT_OPTIONS: Final[Options] = (
     *_COMMON_OPTIONS,
+    # Only this option limits the wait for a keepalive ping's answer. Servers keep its default of a minute, so
+    # that they do not disconnect a client that blocks for a few seconds.
+    ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
     # The default backoff (1 s growing to 120 s) would make failover far too slow.
     ("grpc.initial_reconnect_backoff_ms", 50),
     # Despite its name, this is the timeout of one connection attempt, with its TLS handshake. If all clients

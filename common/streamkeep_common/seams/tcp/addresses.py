@@ -1,15 +1,12 @@
-"""Resolves and binds addresses, and sets the socket options that detect a dead peer."""
+"""Connects to and binds addresses, and sets the socket options that detect a dead peer."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import socket
-import threading
-from collections.abc import Callable
-from concurrent.futures import Future
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from ipaddress import ip_address
 from typing import Any, Final
 
 from streamkeep_common.seams.running_time import RunningTimeout
@@ -24,6 +21,7 @@ _WILDCARDS: Final = {"0.0.0.0", "::"}  # noqa: S104 (only compared with the conf
 _OPTIONS: Final = {
     "TCP_USER_TIMEOUT": DEAD_AFTER_MS,
     "TCP_KEEPIDLE": 5,
+    "TCP_KEEPALIVE": 5,  # macOS's name for TCP_KEEPIDLE
     "TCP_KEEPINTVL": 2,
     "TCP_KEEPCNT": 3,
 }
@@ -63,46 +61,21 @@ def hang_up(connection: Any) -> None:
         same.shutdown(socket.SHUT_RDWR)
 
 
-async def connect(address: str, protocol: Callable[[], asyncio.BaseProtocol], step_s: float) -> None:
-    """Connect to the first address of host:port that answers. Raises OSError or ValueError.
+async def connect(
+    address: str, ips: Sequence[str], protocol: Callable[[], asyncio.BaseProtocol], step_s: float
+) -> asyncio.Transport:
+    """Connect to host:port at the first of its IP addresses that answers. Raises OSError or ValueError.
 
-    `step_s` limits the lookup and the attempts. One that is not the last gives way after NEXT_ADDRESS_S.
+    `step_s` limits each attempt. One that is not the last gives way after NEXT_ADDRESS_S.
     """
-    host, _, port = address.rpartition(":")
-    async with RunningTimeout(step_s):
-        *others, last = await resolve(host.strip("[]"))
-    loop = asyncio.get_running_loop()
+    port, loop = int(address.rpartition(":")[2]), asyncio.get_running_loop()
+    *others, last = ips
     for each in others:
         with suppress(OSError):  # includes TimeoutError
             async with RunningTimeout(min(step_s, NEXT_ADDRESS_S)):
-                await loop.create_connection(protocol, each, int(port))
-            return
+                return (await loop.create_connection(protocol, each, port))[0]
     async with RunningTimeout(step_s):
-        await loop.create_connection(protocol, last, int(port))
-
-
-async def resolve(host: str) -> list[str]:
-    """Resolve a host to its IP addresses. Raises OSError.
-
-    A lookup has a daemon thread of its own. asyncio's executor takes no work while a program delivers its
-    last records at exit, and all its threads may be waiting for this connection.
-    """
-    with suppress(ValueError):
-        return [str(ip_address(host))]
-    found: Future[list[Any]] = Future()
-    found.set_running_or_notify_cancel()
-
-    def look_up() -> None:
-        try:
-            found.set_result(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
-        except Exception as error:  # It is raised to the caller below.
-            found.set_exception(error)
-
-    try:
-        threading.Thread(target=look_up, name="streamkeep-lookup", daemon=True).start()
-    except RuntimeError:  # Python 3.12 starts no threads at exit.
-        look_up()
-    return [str(sockaddr[0]) for *_, sockaddr in await asyncio.wrap_future(found)]
+        return (await loop.create_connection(protocol, last, port))[0]
 
 
 async def accept_on(

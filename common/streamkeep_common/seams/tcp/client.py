@@ -14,6 +14,7 @@ from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMeth
 from streamkeep_common.seams.running_time import RunningTimeout
 from streamkeep_common.seams.tcp.addresses import connect, hang_up
 from streamkeep_common.seams.tcp.frames import FrameError, Kind
+from streamkeep_common.seams.tcp.resolver import RESOLVER, host_of
 from streamkeep_common.seams.tcp.stream import Payload, StreamEnd
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.tasks import start_task
@@ -36,7 +37,7 @@ class Endpoint(NamedTuple):
 
 
 CONNECT_TIMEOUT_S: Final = 1.0
-"""The timeout of each step in connecting: the DNS lookup, each address tried, and the server's greeting."""
+"""The timeout of each step in connecting: each address tried, and the server's greeting."""
 
 _STATUSES: Final = {status.value: status for status in Status}
 
@@ -102,13 +103,16 @@ class TcpClientStream(StreamEnd[R], Generic[Q, R]):
         return self._greeting.is_set()
 
     async def _connect(self) -> None:
+        address, listener_id, tls, _ = self._endpoint
         try:
-            await connect(self._endpoint.address, self._protocol, CONNECT_TIMEOUT_S)
+            # TLS or the greeting shows whether a last known address still belongs to this server.
+            found = await RESOLVER.resolve(host_of(address), or_last_known=bool(tls or listener_id))
+            await connect(address, found.ips, self._protocol, CONNECT_TIMEOUT_S)
             self._write(Kind.OPEN, (self._opening,))
             async with RunningTimeout(CONNECT_TIMEOUT_S):
                 await self._greeting.wait()
         except Exception as error:  # any error must reach the callers that wait for this stream
-            self._lose(f"no connection to {self._endpoint.address}: {str(error) or type(error).__name__}")
+            self._lose(f"no connection to {address}: {str(error) or type(error).__name__}")
 
     def _protocol(self) -> asyncio.BufferedProtocol:
         tls = self._endpoint.tls

@@ -6,6 +6,10 @@ import asyncio
 import ssl
 from typing import Final, cast
 
+from streamkeep_common.seams.failures import NO_LOOKUP
+from streamkeep_common.seams.network import RpcError, Status
+from streamkeep_common.seams.tcp.addresses import connect
+from streamkeep_common.seams.tcp.resolver import RESOLVER, host_of
 from streamkeep_common.seams.tls.contexts import LoadedTls
 
 TIMEOUT_S: Final = 1.0
@@ -26,24 +30,29 @@ _CAUSES: Final = {
 """Explanations of handshake failures, keyed by the suffix of OpenSSL's error name."""
 
 
-async def diagnose(address: str, tls: LoadedTls) -> str:
+async def diagnose(address: str, tls: LoadedTls) -> RpcError | None:
     """Make a test TLS connection to the server at `address`, and return why its handshake fails.
 
-    Returns "" if the handshake succeeds or the server is unreachable.
+    Returns None if the handshake succeeds or the server is unreachable.
     """
-    host, _, port = address.rpartition(":")
-    host = host.strip("[]")
-    probe, loop = _Probe(), asyncio.get_running_loop()
+    probe = _Probe()
     try:
+        found = await RESOLVER.resolve(host_of(address), or_last_known=True)
         async with asyncio.timeout(TIMEOUT_S):
-            transport, _ = await loop.create_connection(lambda: tls.connect(probe, address), host, int(port))
+            transport = await connect(address, found.ips, lambda: tls.connect(probe, address), TIMEOUT_S)
             try:
                 await probe.is_over.wait()
             finally:
                 transport.close()
     except OSError:
-        return ""
-    return _cause(address, probe.failure) if isinstance(probe.failure, ssl.SSLError) else ""
+        return None
+    if not isinstance(probe.failure, ssl.SSLError):
+        return None
+    cause = _cause(address, probe.failure)
+    if found.is_current:
+        return RpcError(Status.UNAUTHENTICATED, cause)
+    # Another machine may have that address now, so the caller must not give up.
+    return RpcError(Status.UNAVAILABLE, f"{NO_LOOKUP}, and at the last known address, {cause}")
 
 
 def _cause(address: str, error: ssl.SSLError) -> str:

@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from contextlib import nullcontext
 from unittest.mock import patch
 
 import pytest
 
 from streamkeep import Client, Consumer, Producer
 from streamkeep._cluster.client import parse_bootstrap
+from streamkeep._cluster.connections import Purpose
 from streamkeep._cluster.coordinators import Target
 from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.consumer.starts import Start
-from streamkeep.errors import ClosedError, NotACoordinatorError, TimedOutError, UnavailableError
+from streamkeep.errors import (
+    AuthenticationFailedError,
+    ClosedError,
+    NotACoordinatorError,
+    TimedOutError,
+    UnavailableError,
+)
 from streamkeep_common.methods import GET_METADATA
+from streamkeep_common.seams import RpcError, Status
+from streamkeep_common.seams.failures import SERVER_EXPIRED
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 from tests.unit.sdk.world import World, in_world
 
@@ -84,6 +94,22 @@ def test_where_nobody_listens_is_told_in_short_and_soon_if_that_was_asked_for() 
                 seconds, message = await seconds_until_refused(client, 5)
                 assert least_s <= seconds <= most_s
                 assert message == "no coordinator answers at dead:1, also-dead:1 (connection refused)"
+
+    in_world(story)
+
+
+def test_a_coordinator_whose_certificate_has_expired_is_passed_over() -> None:
+    async def story(world: World) -> None:
+        expired = RpcError(Status.UNAUTHENTICATED, f"the certificate of late:1 {SERVER_EXPIRED}")
+        for bootstrap, outcome in (
+            ("late:1,coordinator:7101", nullcontext()),
+            ("late:1", pytest.raises(AuthenticationFailedError)),
+        ):
+            async with world.client(bootstrap) as client:
+                late = client.connections.channel("late:1", Purpose.CONTROL)
+                with patch.object(late, "call", side_effect=expired) as call, outcome:
+                    await client.coordinators.ask(Target.ANY, GET_METADATA, GetMetadataRequest(), timeout_s=5)
+                assert call.call_count == 1
 
     in_world(story)
 
