@@ -12,7 +12,7 @@ from tests.trials.network.machines import (
     NUMBERS,
     RECORD_PORT,
     Machines,
-    host,
+    ips,
 )
 
 BROKER_PORTS = f"tcp dport {{ {BROKER_PORT}, {RECORD_PORT} }}"
@@ -34,7 +34,7 @@ def others(victim):
 
 
 def sent_by(*numbers):
-    return f"ip saddr {{ {', '.join(map(host, numbers))} }}"
+    return f"ip saddr {{ {', '.join(ip for number in numbers for ip in ips(number))} }}"
 
 
 def drop(*, inbound=None, outbound=None, peers=2):

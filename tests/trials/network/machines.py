@@ -1,4 +1,4 @@
-"""Three machines as network namespaces, each with a firewall and a disk that can be made slow.
+"""Three machines as network namespaces, each with a name, a firewall and a disk that can be made slow.
 
 The trial's own process is the clients' machine. It must be in private namespaces first (`isolate`), so that
 no address, rule or mount touches the real machine, and the kernel ends every process when the trial ends.
@@ -9,12 +9,13 @@ import shutil
 import struct
 import subprocess
 import sys
-from ipaddress import ip_address
+from contextlib import contextmanager
 from pathlib import Path
 
 from cryptography import x509
 
 from streamkeep_local.certificates import Authority
+from tests.trials.network.name_server import NameServer
 
 NUMBERS = (1, 2, 3)
 CLIENTS = 100
@@ -40,7 +41,12 @@ table ip trial {{
 
 
 def host(number):
-    return f"192.0.2.{number}"
+    return f"machine-{number}.test"
+
+
+def ips(number):
+    """Return a machine's first address, and the one to which it can move."""
+    return f"192.0.2.{number}", f"192.0.2.{number + 10}"
 
 
 def addresses(port):
@@ -68,7 +74,7 @@ def _run(*command, text=None):
 
 
 class Machines:
-    """Builds the network, and issues the certificates `server` and `admin` into `folder`.
+    """Builds the network, and issues the certificates `server`, `admin` and one per machine into `folder`.
 
     The firewalls number their connections by `generation`, so that a rule can drop all that exist.
     """
@@ -80,6 +86,7 @@ class Machines:
         self._library = folder / "slow_flushes.so"
         _run("cc", "-shared", "-fPIC", "-o", self._library, Path(__file__).with_name("slow_flushes.c"))
         self._connect()
+        self._serve_names()
         self._issue_certificates()
         for number in NUMBERS:
             self._delay_file(number).touch()
@@ -108,6 +115,27 @@ class Machines:
         with self._delay_file(number).open("r+b") as file:
             file.write(struct.pack("i", round(seconds * 1_000)))
 
+    def certify(self, number, **options):
+        """Replace a machine's certificate and key."""
+        for path in Authority(self.folder).issue("machine", names=[x509.DNSName(host(number))], **options):
+            path.replace(path.with_stem(f"machine-{number}"))
+
+    @contextmanager
+    def moving(self, number):
+        """Take a machine's address and name away, and give it its other address afterwards."""
+        old = self.name_server.ips.pop(host(number))
+        _run(*self._on(number), "ip", "address", "delete", f"{old}/24", "dev", "eth0")
+        yield
+        (new,) = set(ips(number)) - {old}
+        _run(*self._on(number), "ip", "address", "add", f"{new}/24", "dev", "eth0")
+        self.name_server.ips[host(number)] = new
+
+    def as_operator(self):
+        """Return the start of a command that finds the machines without the name server."""
+        hosts = self.folder / "hosts"
+        hosts.write_text("".join(f"{ip} {name}\n" for name, ip in self.name_server.ips.items()))
+        return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
+
     def repair(self):
         for number in (*NUMBERS, CLIENTS):
             self.filter(number)
@@ -129,19 +157,27 @@ class Machines:
     def _connect(self):
         _run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/netns")
         here = ["link set lo up", "link add switch address 02:00:00:00:00:64 up type bridge"]
-        _run("ip", "-batch", "-", text="\n".join([*here, f"address add {host(CLIENTS)}/24 dev switch"]))
+        _run("ip", "-batch", "-", text="\n".join([*here, f"address add {ips(CLIENTS)[0]}/24 dev switch"]))
         for number in NUMBERS:
             here = [
                 f"netns add m{number}",
                 f"link add port{number} master switch up type veth peer name eth0 netns m{number}",
             ]
-            there = ["link set lo up", "link set eth0 up", f"address add {host(number)}/24 dev eth0"]
+            there = ["link set lo up", "link set eth0 up", f"address add {ips(number)[0]}/24 dev eth0"]
             _run("ip", "-batch", "-", text="\n".join(here))
             _run("ip", "-n", f"m{number}", "-batch", "-", text="\n".join(there))
 
+    def _serve_names(self):
+        own = ips(CLIENTS)[0]
+        self.name_server = NameServer(own, {host(number): ips(number)[0] for number in NUMBERS})
+        (self.folder / "resolv.conf").write_text(f"nameserver {own}\n")
+        _run("mount", "--bind", self.folder / "resolv.conf", "/etc/resolv.conf")
+
     def _issue_certificates(self):
         authority = Authority(self.folder)
-        names = [x509.IPAddress(ip_address(host(number))) for number in NUMBERS]
+        for number in NUMBERS:
+            self.certify(number)
+        names = [x509.DNSName(host(number)) for number in NUMBERS]
         for certificate, key in (authority.issue("server", names=names), authority.issue("admin")):
             # Java wants the key and the certificate in one file.
             key.with_suffix(".pem").write_text(key.read_text() + certificate.read_text())

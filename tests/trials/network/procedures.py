@@ -1,4 +1,4 @@
-"""Measures what probes cost, and runs a rolling restart while a broker is set aside."""
+"""Measures what probes and retries cost, and runs a rolling restart while a broker is set aside."""
 
 import asyncio
 import os
@@ -13,12 +13,14 @@ from tests.trials.network.servers import PORTS, SET_ASIDE
 PROBING_S, RESTING_S = 60, 20
 """Probes replace their connections once a minute, which belongs to their cost."""
 TARGET_SHARE = 0.01
+TARGET_RATIO = 1.5
+BACKING_OFF_S = 10
 ROLLOUT_FAULTS = ("slow-disk", "request-port")
 """Faults with which the broker can still catch up."""
 
 
 async def measure_idle_cost(cluster):
-    """Print the processor time of idle servers, with and without probes."""
+    """Print the processor time of idle servers, with and without probes, and without coordinators."""
     probing = await _shares_of_a_core(cluster, PROBING_S)
     await cluster.admin.alter_set_aside(enabled=False)
     resting = await _shares_of_a_core(cluster, RESTING_S)
@@ -29,6 +31,15 @@ async def measure_idle_cost(cluster):
         print(
             f"probes cost an idle {role} {on - off:.2%} of a core{target}: {on:.2%} with, {off:.2%} without"
         )
+    for lacking, numbers in (("a quorum", NUMBERS[:2]), ("coordinators", NUMBERS)):
+        with cluster.without_coordinators(numbers):
+            await asyncio.sleep(BACKING_OFF_S)
+            alone = await _shares_of_a_core(cluster, RESTING_S)
+        ratio = max(alone["broker", each] / probing["broker", each] for each in NUMBERS)
+        print(
+            f"without {lacking}, an idle broker uses {ratio:.2f} times its CPU time (target: {TARGET_RATIO})"
+        )
+        await cluster.settle()
 
 
 async def roll_with_a_broker_aside(name, machines, cluster, load, rounds):

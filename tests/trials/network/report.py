@@ -2,6 +2,7 @@
 
 from tests.trials.network.faults import FAULTS, others
 from tests.trials.network.machines import host
+from tests.trials.network.outages import OUTAGES
 from tests.trials.network.rounds import MAX_FAULT_S
 from tests.trials.network.servers import SET_ASIDE
 
@@ -24,9 +25,7 @@ def row(outcome, clients):
         f"{outcome.pause_after_s:>8.1f}{back:>8}  {verdicts or 'none'}",
         *(f"    health: {line}" for line in outcome.health),
     ]
-    if late := sorted(
-        {f"{lane.client} {lane.activity}" for lane, s in outcome.pauses.items() if s > TARGET_S}
-    ):
+    if late := paused(outcome, TARGET_S):
         lines.append(f"    over the target of {TARGET_S:.0f} s: {', '.join(late)}")
     return "\n".join(lines)
 
@@ -41,6 +40,27 @@ def findings(outcome):
             yield f"{where}: the healthy broker {number} was {verdict}"
         if verdict == SET_ASIDE and not any(host(number) in line for line in outcome.health):
             yield f"{where}: broker {number} was set aside, but health does not name its machine"
+
+
+def paused(outcome, longer_than_s):
+    return sorted(
+        {f"{lane.client} {lane.activity}" for lane, s in outcome.pauses.items() if s > longer_than_s}
+    )
+
+
+def stopped(outcome):
+    return paused(outcome, MAX_FAULT_S)
+
+
+def outage_findings(outcome):
+    name, outage = outcome.fault, OUTAGES[outcome.fault]
+    if activities := stopped(outcome):
+        yield f"{name}: stopped for over {MAX_FAULT_S:.0f} s: {', '.join(activities)}"
+    for number, verdict in outcome.verdicts:
+        if not (outage.has_victim and number == outcome.victim):
+            yield f"{name}: the healthy broker {number} was {verdict}"
+    if outage.health_says not in "\n".join(outcome.health):
+        yield f"{name}: health does not say '{outage.health_says}'"
 
 
 def _longest(outcome, client):

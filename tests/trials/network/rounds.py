@@ -2,11 +2,13 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from streamkeep_common.tasks import cancel_and_wait
 from tests.support.waiting import DEADLINE_S
 from tests.trials.network.faults import FAULTS
+from tests.trials.network.outages import OUTAGES
 from tests.trials.network.servers import SET_ASIDE
 
 MIN_FAULT_S, MAX_FAULT_S = 14.0, 60.0
@@ -64,6 +66,22 @@ class Rounds:
         outcome.return_s = await self.repair(awaits_return=part not in self._has_returned)
         if any(verdict == SET_ASIDE for _, verdict in outcome.verdicts):
             self._has_returned.add(part)
+        outcome.pause_after_s = max(self._load.pauses(repaired_s).values())
+        return outcome
+
+    async def run_outage(self, name, length_s):
+        """The outage lasts for `length_s`, or until its last event."""
+        outage, active = OUTAGES[name], await self._cluster.active()
+        outcome = Outcome(name, "active", active)
+        usual_rate, began_s = self._rate(), time.perf_counter()
+        async with outage.lasting(self._machines, self._cluster, active):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(began_s + outage.begins_after_s + length_s - time.perf_counter()):
+                    await (self._note_verdicts(outcome, began_s) if outage.has_quorum else asyncio.Future())
+            outcome.pauses, outcome.pace = self._load.pauses(began_s), self._rate() / usual_rate
+            outcome.health = await self._cluster.health() if outage.has_quorum else []
+            repaired_s = time.perf_counter()
+        outcome.return_s = await self.repair(awaits_return=True)
         outcome.pause_after_s = max(self._load.pauses(repaired_s).values())
         return outcome
 

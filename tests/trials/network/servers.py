@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 from streamkeep import Admin
@@ -26,12 +27,12 @@ PORTS = {"coordinator": COORDINATOR_PORT, "broker": BROKER_PORT}
 METRICS_PORT_OFFSET = 8
 SET_ASIDE = "set aside"
 
-_SECURITY = """tls_certificate_file = "{folder}/server.crt"
-tls_key_file = "{folder}/server.key"
+_SECURITY = """tls_certificate_file = "{folder}/machine-{number}.crt"
+tls_key_file = "{folder}/machine-{number}.key"
 tls_ca_file = "{folder}/ca.crt"
 authentication = "certificate,scram"
-broker_principals = "User:server"
-coordinator_principals = "User:server"
+broker_principals = "User:machine"
+coordinator_principals = "User:machine"
 authorizer = "acl"
 super_users = "User:admin"
 """
@@ -77,6 +78,19 @@ class Streamkeep:
         command += ["--id", str(number), "--listen", f"{address}:{port}"]
         command += ["--metrics-listen", f"{address}:{port + METRICS_PORT_OFFSET}"]
         self.processes[role, number] = self._machines.start(number, f"{role}-{number}", command)
+
+    def kill(self, role, number):
+        process = self.processes.pop((role, number))
+        process.kill()
+        process.wait()
+
+    @contextmanager
+    def without_coordinators(self, numbers):
+        for number in numbers:
+            self.kill("coordinator", number)
+        yield
+        for number in numbers:
+            self.start_server("coordinator", number)
 
     async def restart(self, role, number):
         process = self.processes[role, number]
@@ -131,6 +145,7 @@ class Streamkeep:
         options = ["--bootstrap", BOOTSTRAP, "--ca-file", f"{folder}/ca.crt"]
         options += ["--certificate-file", f"{folder}/admin.crt", "--key-file", f"{folder}/admin.key"]
         process = await asyncio.create_subprocess_exec(
+            *self._machines.as_operator(),
             self._streamctl,
             *arguments,
             *options,
@@ -150,7 +165,7 @@ class Streamkeep:
             coordinators=BOOTSTRAP,
             record_port=RECORD_PORT,
             kafka=f"{host(number)}:{KAFKA_PORT}",
-            security=_SECURITY.format(folder=folder),
+            security=_SECURITY.format(folder=folder, number=number),
         )
         path = folder / f"machine-{number}.toml"
         path.write_text(text)
