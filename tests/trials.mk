@@ -25,7 +25,7 @@ failover: setup ## How long writes pause when a server dies, hangs or leaves (RO
 	$(BIN)/python -m tests.bench.metadata_rate
 
 # `python -m tests.trials.network --help` lists the faults. ROLES is standby or active, and CLIENTS any of sdk, librdkafka and java.
-network: setup ## Broken links and sick disks on three machines; needs root, nftables and Java (ONLY, ROLES, CLIENTS, PEER=kafka)
+network: setup ## Broken links, sick disks and outages on three machines; needs root, nftables and Java (ONLY, ROLES, CLIENTS, PEER=kafka)
 	@$(BIN)/python -m tests.trials.network $(if $(ONLY),--only $(ONLY)) $(if $(ROLES),--roles $(ROLES)) \
 		$(if $(CLIENTS),--clients $(CLIENTS)) $(if $(PEER),--peer $(PEER))
 
