@@ -83,15 +83,12 @@ async def test_what_only_postgresql_refuses_is_a_dead_letter(delivery, db):
     assert len(delivery.dead_letters()) == 4
 
 
-@pytest.mark.parametrize("timeout", ["statement_timeout", "transaction_timeout"])
-async def test_a_backlog_is_written_in_parts_that_fit_the_timeout(delivery, db, timeout):
-    if not db.sql(f"select 1 from pg_settings where name = '{timeout}'"):
-        pytest.skip("this PostgreSQL has no such setting")
+async def test_a_backlog_is_written_in_parts_that_fit_the_statement_timeout(delivery, db):
     db.sql(
         "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.001); "
         "return new; end'",
         "create trigger slow before insert on items for each row execute function slow()",
-        f"alter database {db.name} set {timeout} = '1s'",
+        f"alter database {db.name} set statement_timeout = '1s'",
     )
     await delivery.run(*((number, {"name": "a"}) for number in range(1_500)))
     assert len(delivery.rows()) == 1_500

@@ -25,8 +25,7 @@ _TRANSACTION_SETTINGS = {
 # The SQLSTATEs that a single row can cause: bad data, a constraint, a view's check option, a value too large
 # for an index, and RAISE in a trigger.
 _ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
-# Those of statement_timeout and transaction_timeout.
-_TIMEOUT_SQLSTATES = ("57014", "25P04")
+_STATEMENT_TIMEOUT = "57014"
 
 
 def create_engine(text: str, policy: Policy) -> sa.Engine:
@@ -86,7 +85,7 @@ def translated_errors() -> Iterator[None]:
             and LOGIN_REFUSED.search(str(cause))
         ):
             raise Refused(f"cannot log in to the database; check url: {cause}") from error
-        kind = TooSlow if _has_timed_out(cause) else Unavailable
+        kind = TooSlow if getattr(cause, "sqlstate", None) == _STATEMENT_TIMEOUT else Unavailable
         raise kind(f"the database failed: {cause}") from error
 
 
@@ -102,13 +101,6 @@ def rejecting_bad_rows(hint: str = "") -> Iterator[None]:
         ):
             raise Rejected(f"the record does not fit its table: {cause}{hint}") from error
         raise
-
-
-def _has_timed_out(error: BaseException | None) -> bool:
-    """transaction_timeout ends the session, so its error can lie behind that of the rollback."""
-    while error is not None and getattr(error, "sqlstate", None) not in _TIMEOUT_SQLSTATES:
-        error = error.__context__
-    return error is not None
 
 
 def _driver_error(error: Exception) -> BaseException | None:
