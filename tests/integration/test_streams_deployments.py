@@ -258,6 +258,22 @@ def test_a_restart_repeats_no_result_or_failure_of_an_unchanged_program(shop, on
     assert (again.written, again.failed) == (0, 0)
 
 
+def test_a_restart_keeps_the_rows_of_a_map_that_queries_a_table_and_fails_now(shop, caplog):
+    def version(shop):
+        customers = shop.table()
+        mapped = customers.map(lambda row: customers.get("nobody") or row // divisor)
+        shop.orders().join(mapped, max).to(shop.out)
+
+    shop.send("customers", a=1, d=2)
+    divisor = 1
+    shop.run(version)
+    shop.send("orders", a=0, d=0)
+    divisor = 0
+    shop.run(version)
+    assert shop.read() == [("a", 1), ("d", 2)]
+    assert "keeps the earlier form of rows" in caplog.text
+
+
 def test_a_join_that_fails_while_it_is_filled_can_be_rolled_back(shop):
     shop.send("customers", a=0, d=0)
     shop.run(Shop.table)

@@ -32,6 +32,7 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import TopicExistsError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.settings.topic import retained_for
 from streamkeep_common.topics import offsets_topic
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic
 
@@ -47,11 +48,17 @@ _REPARTITION = {
 _logger = get_logger(__name__)
 
 
-async def _retentions_ms(admin: ClusterAdmin, topics: Iterable[str]) -> dict[str, int]:
-    """Return `retention_ms` for each of the topics that deletes records by age."""
+async def _retentions_ms(
+    admin: ClusterAdmin, topics: Iterable[str], *, unless_retained: bool = False
+) -> dict[str, int]:
+    """Return `retention_ms` for each of the topics that deletes records by age. `unless_retained` leaves
+    out those that keep them for a reader.
+    """
     found = {}
     for topic in topics:
         settings = await admin.describe_topic_settings(topic)
+        if unless_retained and retained_for({name: each.value for name, each in settings.items()}):
+            continue
         retention_ms = int(settings["retention_ms"].value)
         if retention_ms >= 0 and "delete" in settings["cleanup_policy"].value:
             found[topic] = retention_ms
@@ -82,7 +89,7 @@ class RetentionWarnings:
         self._limits_ms: dict[str, int] = {}
 
     async def load(self, admin: ClusterAdmin, topics: Iterable[str]) -> None:
-        self._limits_ms |= await _retentions_ms(admin, topics)
+        self._limits_ms |= await _retentions_ms(admin, topics, unless_retained=True)
 
     def check(self, write: Write, now_ms: int) -> None:
         limit_ms = self._limits_ms.get(write.topic)

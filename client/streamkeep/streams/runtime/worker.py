@@ -300,14 +300,16 @@ class Worker:
         """Return a new task that begins at the last commit of `task`, and shares its stores."""
         spec = next(spec for spec, each in self.tasks.items() if each is task)
         offsets = {each: self._committed[each] for each in spec.inputs}
-        return self._new_task(spec, self._restored[spec]._replace(offsets=offsets))
+        return self._fill(self._new_task(spec, self._restored[spec]._replace(offsets=offsets)))
 
     def _new_task(self, spec: TaskSpec, restored: Restored) -> Task:
         self._restored[spec] = restored
         self._committed |= restored.offsets
-        task = Task(
+        return Task(
             spec, self._environment, restored.backends, restored.offsets, is_committed=restored.is_committed
         )
+
+    def _fill(self, task: Task) -> Task:
         read = partial(read_below, self.session.client, self._stopping)
         Filler(task, self.session.deployment.fill_plan, read).run()
         return task
@@ -378,6 +380,10 @@ class Worker:
         for spec in before.keys() - tasks.keys():
             before[spec].close()
             del self._restored[spec]
+        # Filling calls the user's functions. They may query the published tasks, which starts the others.
+        for task in [task for spec, task in tasks.items() if spec not in before]:
+            self._fill(task)
+        tasks = self.tasks
         self.inputs = {each.topic_partition: each for task in tasks.values() for each in task.inputs}
         self._turns.set_tasks(tasks.values())
         self._environment.metrics.tasks, self._environment.metrics.restoring = len(tasks), len(self.restoring)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import About, InternalTopic, kept_aggregates, misfit
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.reprocessing import after_sessions, earliest_windows
@@ -61,7 +61,11 @@ def _new_step(step: Step) -> Iterator[Change]:
     if step.role is Role.TABLE:
         yield Change(f"{name} is filled from topic '{step.inputs[0].topic}'")
     elif step.role is Role.LOOKUP:
-        yield Change(f"{name} is filled from the rows of '{step.inputs[1].name}'")
+        text = f"{name} is filled from the rows of '{step.inputs[1].name}'"
+        if step.config.is_latest or underlying_table(step.inputs[1]).role is Role.TABLE:
+            yield Change(text)
+        else:
+            yield Change(f"{text}, so older records see their present values", is_exact=False)
     elif step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY):
         if step.is_table:
             yield Change(f"{name} is filled from the rows of its tables, and writes their results")
@@ -82,6 +86,10 @@ def _additions(old: InternalTopic, new: InternalTopic) -> Iterator[Change]:
 def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
     assert current.reprocessing is not None
     yield Change(f"it reprocesses from {time_text(current.reprocessing.since_ms)}, and reads tables whole")
+    for step in layout.graph.steps:
+        if step.role is Role.SOURCE and step.config is not None and not step.is_table:
+            text = f"'{step.topic}' is read from that timestamp, whatever time= gives earlier records"
+            yield Change(text, is_exact=False)
     for step, time in earliest_windows(layout, current.reprocessing).items():
         text = f"step '{step.name}' emits only windows that begin at or after {time_text(time)}"
         if after_sessions(step):

@@ -186,7 +186,7 @@ class Filler:
 
     def _report(self, join: StatefulOperator, rows: int) -> None:
         if rows:
-            _logger.info(
+            (_logger.info if join.step in self._new else _logger.warning)(
                 "step '%s' has taken %d new or changed rows from its tables in partition %d",
                 join.step.name,
                 rows,

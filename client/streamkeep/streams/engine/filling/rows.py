@@ -14,6 +14,7 @@ from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.exact import identical
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 
 T = TypeVar("T", bound=Operator)
 
@@ -21,6 +22,7 @@ Rows = dict[bytes, bytes | None]
 """Rows by key, in the form in which a join stores them."""
 
 _NO_OFFSET = -1
+_logger = get_logger(__name__)
 
 
 def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -> T:
@@ -47,8 +49,8 @@ class TableRows:
     def differing(
         self, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None], *, is_new: bool
     ) -> Rows:
-        """Return the rows whose copies in `join` are missing or outdated. A row that fails counts as deleted,
-        and meets the error policy unless it has done so before.
+        """Return the rows whose copies in `join` are missing or outdated. A row that fails meets the error
+        policy in a new join. Elsewhere its copy stays, so that a passing failure deletes nothing.
         """
         rows: Rows = {}
         for key in self._keys(join):
@@ -61,10 +63,17 @@ class TableRows:
             except SchemaRegistryError:
                 raise
             except Exception as error:
-                if is_new or copy is not None:
-                    stored = self.table.store.peek(key)
-                    join.fail(Columns([self.step.key.decode(key)], [stored], [0]), 0, error)
-                    rows[key] = None
+                if is_new:
+                    join.fail(
+                        Columns([self.step.key.decode(key)], [self.table.store.peek(key)], [0]), 0, error
+                    )
+                elif copy is not None and join.context.environment.may_warn("old row", join.step.name):
+                    _logger.warning(
+                        "step '%s' keeps the earlier form of rows that now fail, such as that of key %r: %r",
+                        join.step.name,
+                        key,
+                        error,
+                    )
         return rows
 
     def are_equal(self, row: bytes | None, copy: bytes | None) -> bool:
