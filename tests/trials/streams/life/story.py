@@ -1,0 +1,182 @@
+"""One application's life. In each chapter something happens to it, and its results are judged."""
+
+import logging
+import random
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from logging.handlers import BufferingHandler
+from unittest.mock import patch
+
+from click.testing import CliRunner
+
+from streamctl.main import cli
+from streamkeep.streams import ProcessingError, StateError, TopologyError
+from tests.support.cli.program import Streamctl
+from tests.trials.streams.life import program
+from tests.trials.streams.life.judge import Judge
+from tests.trials.streams.life.program import AGGREGATES, CHOICES, MODELS, Program, Service, ServiceError
+from tests.trials.streams.life.shop import Shop
+
+EVENTS = ("change", "change_and_roll_back", "fail_to_deploy", "reprocess", "pause", "slow_down", "be_flaky")
+PATIENCE_S = 60
+PAUSE_MS = 600_000
+"""More than the clock can add to event time during a pause."""
+
+
+class Story:
+    def __init__(self, cluster, folder, seed):
+        self._rng = rng = random.Random(seed)
+        self._name, self._kind, self._bootstrap = f"life{seed}", MODELS[seed % 3], cluster.bootstrap
+        self._streamctl = Streamctl(folder, cluster.bootstrap)
+        self._options = {"store": rng.choice(["memory", "sqlite"]), "state_dir": folder}
+        self._judge = Judge()
+        self._shop = Shop(cluster, self._name, self._judge, rng)
+        self._version = {each: program.random_feature(each, rng) for each in rng.sample(list(CHOICES), 3)}
+        self._log = BufferingHandler(capacity=1_000_000)
+        self._log.setLevel(logging.WARNING)
+        self._wrong_forecasts = []
+        self.diary = []
+
+    def live(self, events=EVENTS):
+        logging.getLogger("streamkeep").addHandler(self._log)
+        try:
+            self._chapter()
+            for event in self._rng.sample(events, len(events)):
+                self.diary.append(event)
+                getattr(self, event)()
+            assert not self._wrong_forecasts, f"`streams check` was wrong: {self._wrong_forecasts[0]}"
+        except Exception as error:
+            error.add_note("\n".join([f"{self._name}, with {self._kind} models:", *self.diary]))
+            raise
+        finally:
+            logging.getLogger("streamkeep").removeHandler(self._log)
+
+    # --- events ---
+
+    def change(self):
+        self._version = program.changed(self._version, self._rng)
+        self._chapter()
+
+    def change_and_roll_back(self):
+        before = self._version
+        self.change()
+        self._version = before
+        self._chapter()
+
+    def fail_to_deploy(self):
+        """A version with more state fails on its first order. Neither it nor the rollback may be refused."""
+        before = self._version
+        grown = {"totals": AGGREGATES[2], "visits": AGGREGATES[1]}
+        self._version = before | {
+            name: before.get(name, {"by": "currency"}) | {"columns": columns}
+            for name, columns in grown.items()
+        }
+        self._shop.trade()
+        assert not self._run(Service(("orders",), is_broken=True))
+        self._version = before
+        assert self._run(Service())
+        self._end_chapter()
+
+    def reprocess(self):
+        first, time_ms = self._rng.choice(self._shop.chapters)
+        command = ("streams", "reset", self._name, "--to-datetime", str(time_ms), "--yes")
+        if emptied := self._version.keys() & {"totals", "visits"}:
+            refusal = self._streamctl(*command, expect=1).err
+            assert all(each in refusal for each in (*emptied, "--accept-empty")), refusal
+            command += ("--accept-empty",)
+        self._streamctl(*command)
+        self._judge.rewind(first, time_ms)
+        self._chapter()
+
+    def pause(self):
+        """The orders stop until the clock has closed all windows, and then their backlog arrives."""
+        if "windows" not in self._version:
+            self._version = self._version | {"windows": program.random_feature("windows", self._rng)}
+            self._chapter()
+        self._shop.trade()
+        app = self._app(self._service(), idle_after="100ms")
+        with ThreadPoolExecutor(1) as thread:
+            running, deadline_s = thread.submit(app.run, self._bootstrap), time.perf_counter() + PATIENCE_S
+            try:
+                while (differences := self._differences(PAUSE_MS)) and not running.done():
+                    assert time.perf_counter() < deadline_s, differences
+                    time.sleep(0.3)
+                backlog = self._shop.order_everywhere()
+            finally:
+                app.stop()
+            running.result()
+        assert self._run(Service())
+        self._shop.time_ms += PAUSE_MS
+        self._end_chapter(backlog)
+
+    def slow_down(self):
+        """Two instances share the work."""
+        self._shop.trade()
+        with ThreadPoolExecutor(2) as threads:
+            assert all(threads.map(self._run, [self._service(delay_s=0.01)] * 2))
+        self._end_chapter()
+
+    def be_flaky(self):
+        failing = set(self._rng.sample(range(1, 100), 3))
+        service = self._service(delay_s=0.001, failing=failing, retries=self._rng.choice([0, 0, 3]))
+        self._shop.trade()
+        starts = 1 if service.is_async and service.retries else 1 + len(failing)
+        assert any(self._run(service) for _ in range(starts))
+        self._end_chapter()
+
+    # --- the operator's routine ---
+
+    def _chapter(self):
+        """Deploy the current version. If it is refused, the advice must help at the first attempt."""
+        self._shop.trade()
+        with patch.object(program, "app", self._app(Service()), create=True):
+            command = ["streams", "check", f"{program.__name__}:app"]
+            forecast = CliRunner().invoke(cli, command, env=self._streamctl.variables)
+        advice = None
+        try:
+            assert self._run(Service())
+        except (TopologyError, StateError) as refusal:
+            if not (
+                advice := re.search(r"streamctl (streams reset [\w-]+( --step [\w.-]*\w)*)", str(refusal))
+            ):
+                raise
+            self.diary.append(f"  advised: {advice[1]}")
+            self._streamctl(*advice[1].split(), "--yes")
+            if not advice[2]:
+                self._judge.rewind(0, 0)
+            assert self._run(Service())
+        if forecast.exit_code != bool(advice):
+            self._wrong_forecasts.append(forecast.output)
+        self._end_chapter()
+
+    def _service(self, **options):
+        places = tuple(self._rng.sample(["orders", "orders", "joined", "visits", "windows"], 3))
+        return Service(places, is_async=self._rng.random() < 0.7, **options)
+
+    def _app(self, service, **options):
+        return Program(self._name, self._kind, self._version, service, **self._options, **options).app
+
+    def _run(self, service):
+        """Process the input, and return False if the service has stopped the application."""
+        self.diary.append(f"  run {self._version} {service if service.places else ''}")
+        options = {"finish": False} if "windows" in self._version else {}
+        try:
+            self._app(service).run(self._bootstrap, until="end", **options)
+        except ProcessingError as error:
+            if not isinstance(error.__cause__, ServiceError):
+                raise
+            return False
+        return True
+
+    def _differences(self, ahead_ms=0):
+        return self._judge.differences(self._version, self._shop.new_results, self._shop.time_ms + ahead_ms)
+
+    def _end_chapter(self, backlog=()):
+        warnings = [each.getMessage() for each in self._log.buffer]
+        self._log.flush()
+        self.diary += [f"  warned: {each}" for each in warnings]
+        self._judge.hear(warnings, backlog)
+        differences = self._differences()
+        assert not differences, f"the results differ from DuckDB's: {differences}"
+        self._shop.end_chapter()
