@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.engine.columns import Columns
@@ -13,11 +13,12 @@ from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 
 
-class _Pending(NamedTuple):
+@dataclass(slots=True)
+class _Pending:
     batch: Columns
     calls: Calls
-    watermarks: list[Watermark]
-    """The watermarks that arrived between this batch and the next."""
+    watermark: Watermark | None = None
+    """The last watermark that arrived between this batch and the next."""
 
 
 class MapAsync(Operator):
@@ -42,7 +43,7 @@ class MapAsync(Operator):
 
     def receive(self, batch: Columns, _side: int) -> None:
         calls = Calls(self.policy, batch.values)
-        self._queue.append(_Pending(batch, calls, []))
+        self._queue.append(_Pending(batch, calls))
         self.pending += len(batch)
         self._caller.start(calls)
         while self._queue and not self.is_deferred:
@@ -51,7 +52,8 @@ class MapAsync(Operator):
 
     def emit_watermark(self, watermark: Watermark) -> None:
         if self._queue:
-            self._queue[-1].watermarks.append(watermark)
+            # By the time it is passed on, a report that the input is idle could be outdated.
+            self._queue[-1].watermark = Watermark(watermark.time)
         else:
             super().emit_watermark(watermark)
 
@@ -59,7 +61,8 @@ class MapAsync(Operator):
         """Pass on the next results that are ready, and return whether there were any."""
         if not self._queue or (end := self._ready_end()) == self._done:
             return False
-        (batch, calls, watermarks), start = self._queue[0], self._done
+        head, start = self._queue[0], self._done
+        batch, calls = head.batch, head.calls
         self.pending -= end - start
         self._done = end % len(batch)
         if end == len(batch):
@@ -68,14 +71,14 @@ class MapAsync(Operator):
         errors = {index - start: error for index, error in calls.errors.items() if start <= index < end}
         part, values = self.without_unrun(*self.without_failed(part, calls.results[start:end], errors))
         self.emit(part.with_values(values))
-        for watermark in watermarks if end == len(batch) else ():
-            super().emit_watermark(watermark)
+        if end == len(batch) and head.watermark is not None:
+            super().emit_watermark(head.watermark)
         return True
 
     def check(self) -> None:
         """Raise the error of a call that `collect` has stopped at. The task can still commit afterwards."""
         if self._queue and self._stops and self.is_resumable:
-            batch, calls, _ = self._queue[0]
+            batch, calls = self._queue[0].batch, self._queue[0].calls
             if calls.errors and _offset(batch, failed := min(calls.errors)) == _offset(batch, self._done):
                 self.fail(batch, failed, calls.errors[failed])
 
@@ -89,7 +92,7 @@ class MapAsync(Operator):
             self._caller.cancel(each.calls)
 
     def _ready_end(self) -> int:
-        batch, calls, _ = self._queue[0]
+        batch, calls = self._queue[0].batch, self._queue[0].calls
         if not self.is_resumable:
             return 0 if calls.unfinished else len(batch)
         end = calls.first_unfinished(self._done)

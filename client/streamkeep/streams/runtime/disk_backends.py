@@ -124,7 +124,8 @@ class SqliteBackend(DiskBackend):
         for rows in (_ROWS_PER_STATEMENT, 1):
             size = rows * row.count("?")
             if starts := range(done, len(parameters) - size + 1, size):
-                parts = (parameters[start : start + size] for start in starts)
+                # sqlite3 binds a bytearray at once, but looks for an adapter for each `bytes`.
+                parts = (list(map(bytearray, parameters[start : start + size])) for start in starts)
                 self._database.executemany(statement.format(", ".join([row] * rows)), parts)
                 done = starts[-1] + size
 

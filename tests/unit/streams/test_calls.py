@@ -1,0 +1,60 @@
+"""The retries and the timeout of `map_async`, and the order in which tasks work."""
+
+import asyncio
+from collections import Counter
+from itertools import count
+
+import pytest
+
+from streamkeep.streams import App, ProcessingError
+from streamkeep.streams.engine.context import Write
+from streamkeep.streams.runtime.turns import Turns
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_the_error_policy_applies_only_after_the_last_retry(hangs):
+    attempts = Counter()
+
+    async def call(failures):
+        attempts[failures] += 1
+        if attempts[failures] <= failures:
+            await asyncio.sleep(3_600 * hangs)
+            raise ConnectionError
+        return failures
+
+    app = App("a", errors="skip")
+    app.stream("in", value=int).map_async(call, retries=2, timeout="1ms").to("out")
+    with app.test() as test:
+        for failures in (2, 3, 0):
+            test.send("in", failures)
+        assert test.read("out") == [(None, 2), (None, 0)]
+        assert (attempts, test.metrics.retried, test.metrics.failed) == ({2: 3, 3: 3, 0: 1}, 4, 1)
+
+
+def test_a_timeout_says_how_long_it_was():
+    app = App("a")
+    app.stream("in", value=int).map_async(asyncio.sleep, timeout="1ms")
+    with app.test() as test, pytest.raises(ProcessingError, match="the call took longer than 1ms"):
+        test.send("in", 3_600)
+
+
+@pytest.mark.parametrize("option", [{"retries": -1}, {"retries": 1.5}, {"timeout": 5}, {"timeout": "0s"}])
+def test_an_invalid_option_is_refused(option):
+    with pytest.raises(ValueError, match=next(iter(option))):
+        App("a").stream("in").map_async(asyncio.sleep, **option)
+
+
+def test_a_repartition_topic_is_drained_before_more_input_is_read():
+    app, order = App("a"), []
+    app.stream("in", value=str).peek(order.append).key_by(str).count().changes().for_each(order.append)
+    with app.test() as test:
+        run = test._run
+        (sender,) = (task for task in run.tasks.values() if task.sources)
+        for _ in range(4):
+            sender.step()
+            run.commit(sender)
+            run.write(Write("in", None, [b"x"]))
+        turns = Turns(run.environment.caller, count(step=0.0001).__next__)
+        turns.set_tasks(run.tasks.values())
+        assert not turns.run(1)
+        assert order == ["x", "x", "x", 1, 2, 3, "x"]
