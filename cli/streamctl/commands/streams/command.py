@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import click
@@ -33,6 +34,23 @@ if TYPE_CHECKING:
 app_argument = click.argument("target", metavar="APP", shell_complete=complete_group)
 
 
+def _listen_address(_context: click.Context, _option: click.Parameter, text: str) -> str:
+    from streamkeep_common.settings.types import Address
+
+    try:
+        return Address(lowest_port=0, optional=True).parse(f"127.0.0.1:{text}" if text.isdigit() else text)
+    except ValueError as error:
+        raise click.BadParameter(f"expected a port or HOST:PORT, such as 7609, not {text!r}") from error
+
+
+def _timeout_ms(_context: click.Context, _option: click.Parameter, text: str) -> int:
+    from streamkeep_common.settings.durations import parse_duration_ms
+
+    if not (timeout_ms := parse_duration_ms(text)):
+        raise click.BadParameter(f"expected a positive duration, such as 90s or 10m, not {text!r}")
+    return timeout_ms
+
+
 @click.group(cls=NounGroup)
 def streams() -> None:
     """Run, check, show and reset stream processing applications."""
@@ -52,10 +70,34 @@ def streams() -> None:
     "--until", type=click.Choice(["end"]), help="Process the existing records, close all windows, and exit."
 )
 @click.option("--no-finish", is_flag=True, help="With --until end, leave windows open for the next run.")
+@click.option(
+    "--metrics-listen",
+    default="",
+    metavar="[HOST:]PORT",
+    callback=_listen_address,
+    help="Serve /metrics, /healthz and /readyz here. The default host is 127.0.0.1.",
+)
+@click.option(
+    "--stall-timeout",
+    "stall_timeout_ms",
+    default="10m",
+    show_default=True,
+    metavar="DURATION",
+    callback=_timeout_ms,
+    help="Fail /healthz when a task has not committed its work for this long.",
+)
 @cluster_options
 @pass_invocation
 def run(
-    invocation: Invocation, /, *, target: str, processes: int, until: Literal["end"] | None, no_finish: bool
+    invocation: Invocation,
+    /,
+    *,
+    target: str,
+    processes: int,
+    until: Literal["end"] | None,
+    no_finish: bool,
+    metrics_listen: str,
+    stall_timeout_ms: int,
 ) -> None:
     """Run an application until Ctrl-C or SIGTERM, which commit first.
 
@@ -71,7 +113,13 @@ def run(
         raise click.UsageError("--no-finish needs --until end")
     app = load_app(target)
     from streamctl.commands.streams.pool import Pool
-    from streamctl.commands.streams.running import Job, progress_line, stopping_on_signals
+    from streamctl.commands.streams.running import (
+        Job,
+        is_ready,
+        monitored,
+        progress_line,
+        stopping_on_signals,
+    )
     from streamctl.connection import ask
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
@@ -86,7 +134,9 @@ def run(
         not no_finish,
     )
     runner = app if processes == 1 else Pool(job, processes)
-    with stopping_on_signals(runner.stop) as signals, progress_line(runner.metrics):
+    ready = runner.is_ready if isinstance(runner, Pool) else partial(is_ready, app)
+    port = monitored(app.name, runner.metrics, ready, metrics_listen, stall_timeout_ms)
+    with stopping_on_signals(runner.stop) as signals, port, progress_line(runner.metrics):
         if isinstance(runner, Pool):
             runner.run()
         else:

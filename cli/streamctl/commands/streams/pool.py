@@ -18,7 +18,7 @@ from dataclasses import asdict, astuple, replace
 import msgspec
 
 from streamctl.commands.streams.loading import load_app
-from streamctl.commands.streams.running import REPORT_S, Job, stopping_on_signals
+from streamctl.commands.streams.running import REPORT_S, Job, is_ready, stopping_on_signals
 from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamctl.ui.output import note
 from streamkeep.security import ClientSecurity
@@ -35,6 +35,7 @@ class Report(msgspec.Struct):
     metrics: Metrics
     error: tuple[str, int] | None = None
     """The error message and exit code of the child process, if it has failed."""
+    is_ready: bool = False
 
 
 class Pool:
@@ -46,6 +47,7 @@ class Pool:
         self._is_stopping = False
         self._children: list[ChildProcess] = []
         self._metrics: dict[ChildProcess, Metrics] = {}
+        self._ready: set[ChildProcess] = set()
         self._restarts_s: deque[float] = deque(maxlen=_MAX_RESTARTS)
         self._failure: CommandError | None = None
 
@@ -62,8 +64,14 @@ class Pool:
             child.send_eof()
 
     def metrics(self) -> Metrics:
-        """Return the metrics summed over all children so far."""
-        return Metrics(*map(sum, zip(*map(astuple, self._metrics.copy().values()), strict=True)))
+        """Return the metrics summed over all children so far, with the oldest commit of a living one."""
+        reported = self._metrics.copy().values()
+        totals = Metrics(*map(sum, zip(*map(astuple, reported), strict=True)))
+        totals.committed_ms = min((each.committed_ms for each in reported if each.committed_ms), default=0)
+        return totals
+
+    def is_ready(self) -> bool:
+        return len(self._ready) == self._size
 
     async def _run(self) -> None:
         try:
@@ -104,12 +112,14 @@ class Pool:
         while (message := await child.receive()) is not None:
             report = msgspec.json.decode(message, type=Report)
             self._metrics[child] = report.metrics
+            (self._ready.add if report.is_ready else self._ready.discard)(child)
             if report.error is not None:
                 self._fail(CommandError(report.error[0], ExitCode(report.error[1])))
+        self._ready.discard(child)
         exit_code = await child.wait()
         await child.close()
         self._children.remove(child)
-        self._metrics[child] = replace(self._metrics[child], tasks=0, restoring=0, lag=0)
+        self._metrics[child] = replace(self._metrics[child], tasks=0, restoring=0, lag=0, committed_ms=0)
         return exit_code
 
     def _fail(self, failure: CommandError) -> None:
@@ -128,7 +138,7 @@ def _run_child() -> None:
 
     def report(error: tuple[str, int] | None = None) -> None:
         with sending:
-            parent.send(msgspec.json.encode(Report(app.metrics(), error)))
+            parent.send(msgspec.json.encode(Report(app.metrics(), error, is_ready(app))))
 
     def watch() -> None:
         while not parent.poll(REPORT_S):

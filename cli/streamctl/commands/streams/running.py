@@ -6,10 +6,11 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Literal
 
+from streamctl.errors import CommandError
 from streamctl.ui.interrupts import heeded_signals
 from streamctl.ui.output import is_colourful, note
 from streamctl.ui.progress import status_line
@@ -17,7 +18,9 @@ from streamctl.ui.sdk_log import showing_sdk_warnings
 from streamkeep._program.stop_signals import handling_signals
 from streamkeep.errors import StoppedError
 from streamkeep.security import ClientSecurity
-from streamkeep.streams import App, Metrics, ProcessingError
+from streamkeep.streams import App, Metrics, NotReadyError, ProcessingError
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_local.extras import install_command
 
 REPORT_S = 0.5
 
@@ -52,6 +55,27 @@ class Job:
         except ProcessingError as error:
             note("".join(traceback.format_exception(error.__cause__)).rstrip())
             raise
+
+
+def is_ready(app: App) -> bool:
+    try:
+        app.wait_until_ready("0s")
+    except NotReadyError:
+        return False
+    return True
+
+
+def monitored(
+    app: str, metrics: Callable[[], Metrics], ready: Callable[[], bool], address: str, stall_timeout_ms: int
+) -> AbstractContextManager[None]:
+    """Serve metrics and probes during the block, unless `address` is empty."""
+    if not address:
+        return nullcontext()
+    try:
+        from streamctl.commands.streams.metrics import Monitor, serving
+    except ModuleNotFoundError as error:
+        raise CommandError(f"--metrics-listen needs an extra: {install_command('server')}") from error
+    return serving(Monitor(app, metrics, ready, stall_timeout_ms, RealClock().now_ms), address)
 
 
 @contextmanager
