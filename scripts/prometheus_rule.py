@@ -29,7 +29,7 @@ def document(prefix: str) -> str:
 def main() -> int:
     return max(
         keep(FOLDER / f"{prefix}prometheus-rule.yaml", document(prefix), description=__doc__)
-        for prefix in ("", "backup-")
+        for prefix in ("", "backup-", "streams-")
     )
 
 

@@ -102,7 +102,8 @@ column-types: setup ## Random tables by every route in and out, and random queri
 streams-flights: setup ## Flights through a Streams application that is killed and paused (FILE)
 	$(BIN)/python -m tests.trials.streams.flights $(if $(FILE),"$(FILE)")
 
-streams-soak: setup ## Random Streams topologies under kills, compared with a model (FROM, SEEDS)
+streams-soak: setup ## Random Streams topologies through deployments and kills, compared with DuckDB and a model (FROM, SEEDS)
+	$(BIN)/python -m tests.trials.streams.life $(or $(FROM),0) $(or $(SEEDS),50)
 	$(BIN)/python -m tests.trials.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
 
 streams-differential: setup ## Generated topologies against Kafka Streams' TopologyTestDriver (CASES, FROM)

@@ -127,7 +127,11 @@ def main():
             drive(theirs, "produce")
             drivers |= dict.fromkeys(["bytewax-msgspec", "bytewax-orjson", "quix", "faust"], theirs)
         measure(drivers, arguments.rounds, windows)
-        print(f"from `run` until 1,000,000 keys are restored: {drive(ours, 'restore')['seconds']:.2f} s")
+        restores = dict.fromkeys(["restore-memory", "restore-sqlite"], ours)
+        if arguments.peers != "none":
+            restores[f"{RELEASE} restore-sqlite"] = earlier
+        for mode, command in restores.items():
+            print(f"{mode}, from `run` until it has 1,000,000 keys: {drive(command, mode)['seconds']:.2f} s")
 
 
 if __name__ == "__main__":

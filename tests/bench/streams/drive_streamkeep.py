@@ -6,7 +6,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from job import BATCH, BOOTSTRAP, MODE, Flight, columns
+from job import BATCH, BOOTSTRAP, FILE, MODE, Flight, columns
 
 from streamkeep.blocking import Admin, Producer
 from streamkeep.streams import App, tumbling
@@ -52,20 +52,30 @@ def end_to_end():
 
 
 def restore():
-    produce("rows", [b"key-%d" % number for number in range(KEYS)], [b"v" * 100] * KEYS)
-    app = App("restore")
-    table = app.table("rows", key=str, value=str)
-    app.run(BOOTSTRAP, until="end")
+    """The keys are in no order, like most ids, which matters to a store on disk."""
+    name, keys = (
+        f"rows-{os.getpid()}",
+        [b"key-%d" % (number * 2_654_435_761 % 2**32) for number in range(KEYS)],
+    )
+    produce(name, keys, [b"v" * 100] * KEYS)
+    writer, app = App(name), App(name, store=MODE.removeprefix("restore-"), state_dir=FILE.parent)
+    _, table = (each.table(name, key=str, value=str) for each in (writer, app))
+    writer.run(BOOTSTRAP, until="end")
     with ThreadPoolExecutor(1) as thread:
         began_s = time.perf_counter()
         running = thread.submit(app.run, BOOTSTRAP)
         while not (app.metrics().tasks or running.done()):
             time.sleep(0.01)
-        seconds, last = time.perf_counter() - began_s, table.get(f"key-{KEYS - 1}")
+        seconds, last = time.perf_counter() - began_s, table.get(keys[-1].decode())
         app.stop()
     assert last == "v" * 100 and running.result().restored == KEYS
     return {"seconds": seconds}
 
 
-MODES = {"produce": lambda: produce("flights", *columns()), "memory": from_memory, "restore": restore}
+MODES = {
+    "produce": lambda: produce("flights", *columns()),
+    "memory": from_memory,
+    "restore-memory": restore,
+    "restore-sqlite": restore,
+}
 print(json.dumps(MODES.get(MODE.removesuffix("-key_by"), end_to_end)()))

@@ -9,7 +9,6 @@ from streamctl.commands.streams.command import run
 from streamctl.commands.streams.metrics import Monitor
 from streamkeep.streams import Metrics
 from tests.support.source import ROOT
-from tests.unit.deploy import test_alerts
 from tests.unit.deploy.test_alerts import LABELS, check, only_firing
 
 ALERTS = ROOT / "deploy/monitoring/streams-alerts.yaml"
@@ -41,10 +40,9 @@ def series(changes):
     }
 
 
-def test_each_alert_fires_on_its_fault_alone(tmp_path, monkeypatch):
-    monkeypatch.setattr(test_alerts, "ALERTS", ALERTS)
+def test_each_alert_fires_on_its_fault_alone(tmp_path):
     faulty = [only_firing(series(changes), f"Streams{alert}") for alert, changes in FAULTS]
-    check(tmp_path, [only_firing(series({})), *faulty])
+    check(tmp_path, [only_firing(series({})), *faulty], alerts=ALERTS)
 
 
 def test_the_page_has_every_alert_and_metric_and_the_alerts_use_only_those():
