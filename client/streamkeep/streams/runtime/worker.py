@@ -99,7 +99,7 @@ class Worker:
         self._restored: dict[TaskSpec, Restored] = {}
         self._committed: dict[TopicPartition, CommittedOffset] = {}
         self._is_busy = False
-        self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
+        self._rebalanced_s = self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
 
     async def start(self) -> None:
         """Join the group, and begin to watch the inputs and the loading of the foreign-key joins."""
@@ -117,9 +117,7 @@ class Worker:
         if self.restoring:
             self._start_restored()
         wanted = {name for name, each in self.inputs.items() if not each.queue and not self._has_ended(each)}
-        is_busy = self._is_busy or self._turns.has_calls()
-        wait_s = 0 if is_busy else _RESTORE_POLL_S if self.restoring else _TURN_S
-        polled = on_loop(poll, self.session.member, wanted, wait_s)
+        polled = on_loop(poll, self.session.member, wanted, self._poll_wait_s())
         if polled.notice is not None:
             self._rebalance(polled.notice)
             return
@@ -139,6 +137,14 @@ class Worker:
             members = self._request(self.session.deployment.registry.members)
             others = [each for each in members if each.member_id != self.session.member.identity().member_id]
             self._readiness.note_members(others, now_s)
+
+    def _poll_wait_s(self) -> float:
+        if self._is_busy or self._turns.has_calls():
+            return 0
+        if not self.restoring:
+            return _TURN_S
+        # Notice the end of a short restore at once, without slowing a long one down.
+        return min(_TURN_S, max(_RESTORE_POLL_S, (self._now_s() - self._rebalanced_s) / 20))
 
     def commit(self) -> None:
         """Wait for the calls that are under way, and commit the output, state and offsets of all tasks."""
@@ -340,6 +346,7 @@ class Worker:
                 )
         owned = [spec for spec in self.layout.tasks if self._assigned.issuperset(spec.inputs)]
         self.restoring = [spec for spec in owned if spec not in self.tasks]
+        self._rebalanced_s = self._now_s()
         self._keep_tasks(owned)
         self._start_restored()
         on_loop(acknowledge, self.session.member)
