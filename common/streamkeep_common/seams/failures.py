@@ -1,4 +1,4 @@
-"""Tells why a server could not be reached. This module performs no I/O.
+"""Tells why a server could not be reached.
 
 grpcio gives the reason only as text, so the other transports use its words.
 """
