@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from streamkeep.streams import count, last, total
+from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.reducers import AggReducer
-from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 
 
 @dataclass

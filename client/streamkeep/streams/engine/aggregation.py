@@ -9,12 +9,12 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.reducers import MismatchError, Reducer, with_error_policy
-from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.state.expiry import Expiry
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step

@@ -8,6 +8,7 @@ from types import GenericAlias
 from typing import Any
 
 from streamkeep.streams.codecs import Codec, state_codec
+from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.lateness import report_late, report_partly_late
@@ -21,7 +22,6 @@ from streamkeep.streams.engine.messages import (
 )
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.reducers import Aggregation, Fail, MismatchError, with_error_policy
-from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import assign_windows, once_per_record

@@ -8,13 +8,13 @@ from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
 from streamkeep.streams.aggregates import timed_type
+from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
-from streamkeep.streams.engine.state.added_aggregates import reducer_codec
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
