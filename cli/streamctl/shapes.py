@@ -431,16 +431,6 @@ SHAPES: Mapping[str, Shape] = {
         "settings": {"<setting>": "text"},
         "settings_set": ["text"],
         "setting_sources": {"<setting>": "text"},
-        "retained_for": [
-            {
-                "name": "text",
-                "type": "text?",
-                "unread_records": "number?",
-                "retained_records": "number?",
-                "retained_bytes": "number?",
-                "state": "text",
-            }
-        ],
         "tier": [_PARTITION_TIER],
         "partitions": [
             {

@@ -35,10 +35,14 @@ async def reader_findings(cluster: Cluster, name: str, topics: Collection[str]) 
 
 
 def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
+    shown: set[str] = set()
     for each in abridged([each for each in found if each.kind == KIND]):
         if isinstance(each, ReaderNotice):
-            text = f"Reader {each.name} {each.summary}{':' if each.command else '.'}"
-            yield Finding("idle", text, topic_url(each.topic, "groups"), "Topic", each.command)
+            command = "" if each.command in shown else each.command
+            shown.add(command)
+            ending = ":" if command else " the command above for this topic." if each.command else "."
+            text = f"Reader {each.name} {each.summary}{ending}"
+            yield Finding("idle", text, topic_url(each.topic, "groups"), "Topic", command)
         else:
             text = each.problem.replace("`", "")
             yield Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/groups", "Groups")

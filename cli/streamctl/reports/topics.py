@@ -204,7 +204,7 @@ def topic_fields(topic: TopicDescription) -> dict[str, object]:
         "settings": {setting.name: setting.value for setting in info.settings},
         "settings_set": list(overrides_in(info)),
         "setting_sources": {setting.name: source_name(setting) for setting in info.settings},
-        "retained_for": [holder_fields(each) for each in topic.holders],
+        **({"retained_for": list(map(holder_fields, topic.holders))} if topic.holders else {}),
         "tier": [tier.partition_fields(each) for each in topic.tier],
         "partitions": [_partition_fields(topic, each) for each in topic.partitions],
     }

@@ -320,7 +320,10 @@ class CorruptLogError(StreamkeepError):
 class DiskFullError(StreamkeepError):
     code = errors_pb2.DISK_FULL
     retriable = True
-    advice = "Free disk space or reduce retention; writes resume automatically, and consumers can still read."
+    advice = (
+        "Free disk space or reduce retention; writes resume automatically, and consumers can still read. "
+        "`streamctl cluster health` names any reader that keeps records beyond retention."
+    )
 
 
 class StorageFailedError(StreamkeepError):

@@ -117,6 +117,7 @@ async def test_text_names_ten_readers_and_counts_the_rest_and_json_lists_all(sta
     found = list((await notices(stage)).values())
     *named, rest = abridged(found)
     assert [each.name for each in named] == [f"g{each}" for each in range(10)]
+    assert not any("g10" in each.problem for each in named) and "g9,g10,g11,g12" in found[-1].command
     assert "3 more readers" in rest.problem
     assert [list(each) for each in health_fields(found)["notices"]] == [["kind", "name", "problem"]] * 13
 

@@ -201,7 +201,8 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
 
     Each name in retain_for is shown with its unread records, those of them that it keeps beyond retention,
-    and their estimated size in one replica.
+    and their estimated size in one replica. JSON then also has the list `retained_for`, with `name`, `type`,
+    `unread_records`, `retained_records`, `retained_bytes` and `state`. An unknown figure is null.
 
     A topic that has been mirrored between clusters also shows whether it is writable, frozen (closed to
     writes), a mirror (a read-only copy), or being promoted from a mirror to a writable topic.

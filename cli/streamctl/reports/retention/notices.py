@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -45,14 +46,13 @@ def notices_of(readers: Sequence[Reader], offset_retention_ms: int | None) -> li
     readers = [each for each in readers if not each.is_hidden]
     risks = [risk for each in readers for risk in _risks(each, offset_retention_ms)]
     risks.sort(key=lambda each: each.left_ms)
-    endangered: defaultdict[str, list[str]] = defaultdict(list)
-    for risk in risks:
-        if risk.setting != "retention_bytes":
-            endangered[risk.reader.policy.topic].append(risk.reader.name)
-    policies = {each.policy.topic: each.policy for each in readers}
-    lists = {topic: extended(policies[topic].named, names) for topic, names in endangered.items()}
+    nearest = list(dict.fromkeys(each.reader.name for each in risks))[:READERS_NAMED]
+    # The commands that are shown name no reader that is not shown. Later ones only add names.
+    shown = _lists([each for each in risks if each.reader.name in nearest])
+    whole = _lists(sorted(risks, key=lambda each: each.reader.name not in nearest))
     found: list[Problem] = []
     for risk in risks:
+        lists = shown if risk.reader.name in nearest else whole
         advice, command = _remedy(risk, lists.get(risk.reader.policy.topic, ()))
         found.append(_notice(risk.reader, f"{risk.text}; {advice}", command, is_risk=True))
     holders = sorted((it for it in readers if it.is_named), key=lambda it: -sum(it.sizes(it.overdue())))
@@ -131,10 +131,7 @@ def _losses(reader: Reader, offset_retention_ms: int | None) -> Iterator[tuple[i
 
 
 def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
-    """Return advice, and the command that completes it, if any.
-
-    All readers of a topic get the same `names`. Otherwise, one reader's command would undo another's.
-    """
+    """Return advice, and the command that completes it, if any. `names` is the new `retain_for`."""
     policy, advice = risk.reader.policy, "to keep them, run"
     if policy.is_mirror:
         return f"the topic is a mirror, so raise its {risk.setting} in the source cluster", ""
@@ -148,16 +145,18 @@ def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
     return advice, alter_command(policy.topic, risk.setting, limit)
 
 
-def extended(named: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
-    """Add the names that `retain_for` can take: it has a limit, and cannot express one with a comma."""
-    names = tuple(named)
-    for name in wanted:
-        try:
-            if retained_for({RETAIN_FOR: ",".join((*names, name))}) == (*names, name):
-                names += (name,)
-        except ValueError:
-            continue
-    return names
+def _lists(risks: Sequence[_Risk]) -> dict[str, tuple[str, ...]]:
+    """Return each topic's `retain_for` with all these readers, so that one's command does not undo another's.
+
+    A name is left out if the list is full or cannot express it.
+    """
+    lists: dict[str, tuple[str, ...]] = {}
+    for reader in (each.reader for each in risks if each.setting != "retention_bytes"):
+        names = (*lists.get(reader.policy.topic, reader.policy.named), reader.name)
+        with suppress(ValueError):
+            if retained_for({RETAIN_FOR: ",".join(names)}) == names:
+                lists[reader.policy.topic] = names
+    return lists
 
 
 def alter_command(topic: str, setting: str, value: str) -> str:

@@ -62,7 +62,7 @@ class Log(NamedTuple):
     gap: range = range(0)
     record_bytes: float = 0.0
 
-    def count(self, first: int, end: int) -> int:
+    def records_in(self, first: int, end: int) -> int:
         return len(range(first, end)) - len(range(max(first, self.gap.start), min(end, self.gap.stop)))
 
 
@@ -73,7 +73,7 @@ def logs_of(topic: TopicInfo, leaders: Mapping[TopicPartition, LogDirReplica]) -
         if (leader := leaders.get(name := TopicPartition(topic.name, number))) is not None:
             start, end = leader.log_start_offset, leader.high_watermark
             log = Log(start, end, end, actual_gap(gaps.get(number, range(0)), end_offset=end))
-            on_disk = log.count(max(start, leader.local_start_offset), end)
+            on_disk = log.records_in(max(start, leader.local_start_offset), end)
             logs[name] = log._replace(record_bytes=leader.size_bytes / max(1, on_disk))
     return logs
 
@@ -114,12 +114,12 @@ class Reader:
         for name, log in self.logs.items():
             offset = self.offsets.get(name.partition, 0)
             position = log.start if self.is_named and offset > log.high_watermark else max(log.start, offset)
-            if log.count(position, log.end):
+            if log.records_in(position, log.end):
                 found[name] = position
         return found
 
     def unread(self) -> dict[TopicPartition, int]:
-        return {it: self.logs[it].count(at, self.logs[it].end) for it, at in self.positions().items()}
+        return {it: self.logs[it].records_in(at, self.logs[it].end) for it, at in self.positions().items()}
 
     def unread_count(self) -> int:
         return sum(self.unread().values()) if self.unfinished is None else self.unfinished
@@ -130,7 +130,7 @@ class Reader:
         if search is None:
             return {}
         return {
-            name: self.logs[name].count(search.positions[name], end if end >= 0 else self.logs[name].end)
+            name: self.logs[name].records_in(search.positions[name], end if end >= 0 else self.logs[name].end)
             for name, end in search.overdue_ends.items()
         }
 
