@@ -14,6 +14,7 @@ from tests.trials.drills.mistakes import MIDWAY
 from tests.trials.drills.operating import Operator
 from tests.trials.drills.procedures import PROCEDURES
 from tests.trials.drills.programs import PATIENCE_S, DrillError, now_ms
+from tests.trials.drills.refunds import Refunds
 from tests.trials.drills.shop import ACCESS, DEFAULT, QUOTAS, TOPICS, Shop
 from tests.trials.drills.sites import broker_names, tls_files
 from tests.trials.drills.till import RECEIPT_RETENTION_MS
@@ -42,6 +43,7 @@ class Drill:
         self.ledger = self.shop.ledger
         self.operator = Operator(self.shop, manual, self.rng, self.log, setups.SELECTIONS[self.setup.link])
         self._viewer = Viewer(self.shop, self.log)
+        self._refunds = Refunds(self.shop)
 
     def run(self):
         try:
@@ -208,6 +210,7 @@ class Drill:
         self._compare_schemas()
         self._apply_retention()
         self.has_hold = False
+        self.require(self._refunds.look())
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
         self._check_the_standby()

@@ -4,7 +4,17 @@ import random
 from typing import NamedTuple
 
 SCHEMAS, DEAD_LETTERS, STATE = "__schemas", "shipping.dead", "tally.*"
-_OWN = ("orders", "invoices", "visits", "customers", "receipts", "counts", "statements", "__connect*")
+_OWN = (
+    "orders",
+    "invoices",
+    "visits",
+    "customers",
+    "receipts",
+    "refunds",
+    "counts",
+    "statements",
+    "__connect*",
+)
 
 
 class Selection(NamedTuple):
