@@ -20,6 +20,7 @@ from tests.simulator.recovery import full_disks, restores
 from tests.simulator.registry import story as registry_story
 from tests.simulator.replication import report as replication_report
 from tests.simulator.replication import story as replication_story
+from tests.simulator.retention import story as retention_story
 from tests.simulator.seed_run import Result, SeedFailedError
 from tests.simulator.tiers import story as tiers_story
 from tests.simulator.transactions import story as transactions_story
@@ -49,6 +50,7 @@ WORLDS = {
     "registry": SimulatedWorld(registry_story.run_seed, registry_story.REQUIRED),
     "replication": SimulatedWorld(replication_story.run_seed, replication_report.REQUIRED),
     "restores": SimulatedWorld(restores.run_seed, restores.REQUIRED),
+    "retention": SimulatedWorld(retention_story.run_seed, retention_story.REQUIRED),
     "tiers": SimulatedWorld(tiers_story.run_seed, tiers_story.REQUIRED),
     "transactions": SimulatedWorld(transactions_story.run_seed, transactions_story.REQUIRED),
 }

@@ -47,6 +47,7 @@ from tests.simulator.quorum.story import run_seed
 from tests.simulator.recovery import mutants as recovery_mutants
 from tests.simulator.registry import mutants as registry_mutants
 from tests.simulator.replication import mutants as replication_mutants
+from tests.simulator.retention import mutants as retention_mutants
 from tests.simulator.tiers import mutants as tiers_mutants
 from tests.simulator.transactions import mutants as transactions_mutants
 
@@ -198,6 +199,7 @@ MUTANTS = (
     *queues_mutants.MUTANTS,
     *recovery_mutants.MUTANTS,
     *registry_mutants.MUTANTS,
+    *retention_mutants.MUTANTS,
     *bucket_mutants.MUTANTS,
     *tiers_mutants.MUTANTS,
 )

@@ -9,7 +9,9 @@ from streamkeep import AtTime
 from streamkeep.backup import apply_retention
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
 from tests.simulator.bucket import ALL_FAULTS
+from tests.simulator.retention import readers
 from tests.simulator.seed_run import Result, run_story
+from tests.simulator.tiers.faults import ServerFaults
 from tests.simulator.tiers.judge import HANDS_OFF, NO_WAIT, SAME
 from tests.simulator.tiers.world import COMPACTED, TIERED, TiersWorld, shortened
 from tests.simulator.violation import require
@@ -19,6 +21,7 @@ PARTITIONS = (("events", 0), ("events", 1), ("expiring", 0))
 
 REQUIRED = (
     "rows stored",
+    *readers.REQUIRED,
     *("released", "swept", "aborted batch uploaded", "reread", "records deleted", "expired", "follower read"),
     *("killed", "power cut", "disk replaced", "paused", "cut off", "coordinator killed"),
     *("bucket stalled", "bucket down", "tier off"),
@@ -27,10 +30,9 @@ REQUIRED = (
 """Over a hundred seeds none of these may be zero."""
 
 
-class Story:
+class Story(ServerFaults):
     def __init__(self, world):
-        self.world, self.rng, self.note = world, world.rng, world.note
-        self.cluster = world.cluster
+        super().__init__(world)
         self.is_over = self.has_recovered = False
         self.first_kept = 0
         """The first offset of events-0 that no repair has given up."""
@@ -42,9 +44,13 @@ class Story:
         await world.create("table", **COMPACTED)
         await world.create("doomed")
         await world.write("doomed", 60)
+        reading = readers.Readers(world)
+        await reading.start(tier="on")
         world.bucket.faults = ALL_FAULTS
         clients = [self.write(), self.write_table(), self.transact("a"), self.transact("b"), self.reread()]
         await asyncio.gather(*clients, self.trouble())
+        await reading.finish()
+        await world.admin.delete_topics([readers.ORDERS, readers.TABLE])
         await self.judge()
         await self.rng.choice((self.recover, self.recover, self.lose_objects))()
         await self.write_some()
@@ -107,45 +113,6 @@ class Story:
         await self.world.admin.delete_topic("doomed")
         self.world.bucket.heal()
         self.is_over = True
-
-    async def crash(self, number):
-        host, is_killed = self.cluster.brokers[number], self.rng.random() < 0.5
-        self.note("killed" if is_killed else "power cut")
-        host.kill() if is_killed else host.cut_power()
-        await asyncio.sleep(self.rng.uniform(0, 5))
-        await self.cluster.start_broker(number)
-
-    async def replace_disk(self, _leader):
-        await self.world.until(self.world.is_in_sync, NO_WAIT, "replicas catch up")
-        number = self.rng.choice(list(self.cluster.brokers))
-        self.note("disk replaced")
-        self.cluster.brokers[number].kill()
-        self.world.replace_disk(number)
-        await self.cluster.start_broker(number)
-        await self.world.until(self.world.is_in_sync, NO_WAIT, "an empty broker catches up")
-
-    async def pause(self, number):
-        self.note("paused")
-        process = self.cluster.brokers[number].machine.process
-        process.pause()
-        await asyncio.sleep(self.rng.uniform(1, 7))
-        process.resume()
-
-    async def cut_off(self, number):
-        self.note("cut off")
-        links = [(f"broker-{number}", "coordinator-1"), ("coordinator-1", f"broker-{number}")]
-        links = self.rng.sample(links, self.rng.randint(1, 2))
-        for link in links:
-            self.cluster.fabric.cut(*link)
-        await asyncio.sleep(self.rng.uniform(1, 7))
-        for link in links:
-            self.cluster.fabric.mend(*link)
-
-    async def kill_coordinator(self, _leader):
-        self.note("coordinator killed")
-        self.cluster.coordinators[1].kill()
-        await asyncio.sleep(self.rng.uniform(0, 4))
-        await self.cluster.start_coordinator()
 
     async def stall_bucket(self, leader):
         """Nothing that writes or elects may wait for the bucket."""

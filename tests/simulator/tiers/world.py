@@ -55,15 +55,17 @@ def shortened():
 
 
 class TiersWorld:
-    def __init__(self, simulation, *, brokers=3):
+    def __init__(self, simulation, *, brokers=3, **settings):
         self.simulation, self.note, self.rng = simulation, simulation.note, simulation.rng("tiers")
-        self.cluster = WholeCluster(simulation, brokers=brokers, broker_settings=BROKER_SETTINGS)
+        self.cluster = WholeCluster(simulation, brokers=brokers, broker_settings=BROKER_SETTINGS | settings)
         self.bucket = SimBucket(simulation.rng("bucket"))
         self.cluster.broker_seams["open_bucket"] = self.bucket.open
         self.judge = Judge(self.bucket, self.note)
         self.image = None
         """The newest image that any broker has had."""
         self.damaged = []
+        self.replica_checks = []
+        """Further checks, each of which is given every log again and again."""
         self._violation = None
         self._numbers = count()
         self._checks_at_s = 0.0
@@ -125,6 +127,8 @@ class TiersWorld:
                 require(broker.tiers.downloads.used_bytes <= CACHE_BYTES, NO_WAIT, "the cache is too large")
                 for partition in broker.partitions:
                     self.judge.check_replica(self.image, partition)
+                    for check in self.replica_checks:
+                        check(partition.log)
 
     # --- looking ---
 
