@@ -25,9 +25,9 @@ from streamkeep_common.seams import (
 from streamkeep_common.seams.failures import NOT_CONNECTED, SERVER_EXPIRED
 from streamkeep_common.seams.network import Q, R
 from streamkeep_common.seams.tls.contexts import LoadedTls, TlsContexts
-from streamkeep_common.seams.tls.diagnosis import diagnose
 from streamkeep_common.security.layers import ExplainedStream
 from streamkeep_common.security.renewal import TIMEOUT_S, RenewalTimer
+from streamkeep_common.security.tls_diagnosis import diagnose
 from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest
 
 DIAGNOSIS_S: Final = 0.5
