@@ -125,14 +125,8 @@ def run(
     from streamctl.contexts.target import find_target
 
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Fail fast if there is no cluster.
-    job = Job(
-        target,
-        find_target(invocation).bootstrap,
-        security_of(invocation),
-        until,
-        invocation.debug,
-        not no_finish,
-    )
+    bootstrap, security = find_target(invocation).bootstrap, security_of(invocation)
+    job = Job(target, bootstrap, security, until, invocation.debug, not no_finish)
     runner = app if processes == 1 else Pool(job, processes)
     ready = runner.is_ready if isinstance(runner, Pool) else partial(is_ready, app)
     port = monitored(app.name, runner.metrics, ready, metrics_listen, stall_timeout_ms)
