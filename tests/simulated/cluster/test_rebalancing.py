@@ -53,12 +53,10 @@ def test_a_rebalance_names_the_broker_that_it_waits_for_and_resumes_once_that_is
             await admin.create_topic("t", partitions=12)
             await world.start_broker(2)
             await world.start_broker(3)
-            running = asyncio.ensure_future(rebalance(cluster))
-            while not await admin.list_reassignments():
-                await world.sleep(0.001)
+            proposal = await propose(cluster)
             world.brokers[3].kill()
             with pytest.raises(CommandError, match="waiting for broker 3"):
-                await running
+                await carry_out(cluster, proposal, Pace(4, 0), stall_timeout_s=10)
             await world.start_broker(3)
             await rebalance(cluster)
             brokers = (await admin.describe_cluster()).brokers

@@ -67,7 +67,9 @@ def test_a_new_queue_reports_no_problem_with_records_that_were_deleted_before_it
         await world.admin.create_queue("late", topic="t")
         for _ in range(20):
             assert (await world.admin.describe_queue("late")).problems == []
-        assert (await world.admin.describe_queue("late")).backlog == 4
+        while (info := await world.admin.describe_queue("late")).is_incomplete:
+            await asyncio.sleep(0.01)
+        assert (info.backlog, info.problems) == (4, [])
 
     on_cluster(story)
 
