@@ -14,7 +14,7 @@ list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); prin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	test-sdk test-postgres test-django test-bucket released-tests clean
+	test-nightly test-sdk test-postgres test-django test-bucket released-tests clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -47,6 +47,9 @@ test: setup ## Run the quick suite: unit tests, and a failover in a real cluster
 test-all: test ## Also run the slow suites: simulations and clusters of real processes
 	$(PYTEST) --suite slow
 	$(PYTEST) --suite simulations
+
+test-nightly: setup ## Run only the slowest tests of those suites, which CI's plain run leaves out
+	$(PYTEST) --nightly only
 
 test-sdk: setup ## Run the SDK's tests that need no server, as on macOS and Windows
 	$(PYTEST) -m 'not process' $(addprefix tests/unit/sdk/,admin blocking client consumer producer records)
@@ -93,7 +96,7 @@ trial: $(NAME) ## Run a long trial (NAME)
 	@test -n "$(NAME)" || { echo 'usage: make trial NAME=...; `make help` lists the names'; exit 2; }
 
 # WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs,
-# mirroring, backups, registry, restores, tiers or full-disks. Without it, the worlds share the seeds.
+# mirroring, backups, registry, restores, tiers, retention or full-disks. Without it, the worlds share the seeds.
 sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one SEED
 	@$(BIN)/python -m tests.simulator $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 

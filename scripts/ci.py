@@ -37,7 +37,7 @@ class Step:
     """If it fails, no further step starts."""
     is_background: bool = False
     is_extra: bool = False
-    """It does not fit into a plain run's 25 minutes, and runs only by its name or with `all`."""
+    """It does not fit into a plain run, and runs only by its name or with `all`."""
 
 
 PYTEST = ".venv/bin/pytest --dist worksteal -q --durations 10"
@@ -58,14 +58,15 @@ STEPS = (
     # A test in the background can be kept waiting for minutes.
     Step(
         "simulations",
-        f"{PYTEST} -n auto --timeout 1500 --suite simulations",
+        f"{PYTEST} -n auto --timeout 1500 --suite simulations --nightly skip",
         ("quick",),
         is_background=True,
     ),
-    Step("slow", f"{PYTEST} -n auto --suite slow", ("quick",)),
+    Step("slow", f"{PYTEST} -n auto --suite slow --nightly skip", ("quick",)),
     Step("released", "make released-tests ONLY=quick", ("slow",)),
     Step("django", "make test-django", ("released",)),
-    Step("kafka-tools", "make kafka-tools", ("django",), is_extra=True),
+    Step("nightly", "make test-nightly", ("django",), is_extra=True),
+    Step("kafka-tools", "make kafka-tools", ("nightly",), is_extra=True),
     Step("postgres", "make test-postgres", ("kafka-tools",), is_extra=True),
     Step("bucket", "make test-bucket", ("postgres",), is_extra=True),
     Step("benchmarks", "make trial NAME=benchmarks", ("bucket",), is_extra=True),

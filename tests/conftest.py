@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.nightly import nightly_among
 from tests.suites import SUITES, has_tests_of
 
 # No deadline: on a busy machine a slow example says nothing about the code. The suite tries the same inputs
@@ -33,6 +34,18 @@ def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=list(SUITES), help="collect only this suite of tests/suites.py")
+    parser.addoption(
+        "--nightly", choices=["skip", "only"], help="what to do with those of tests/nightly.toml"
+    )
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if choice := config.getoption("nightly"):
+        ids = [each.nodeid for each in items]
+        nightly = nightly_among(ids)
+        left_out = nightly if choice == "skip" else set(ids) - nightly
+        config.hook.pytest_deselected(items=[each for each in items if each.nodeid in left_out])
+        items[:] = [each for each in items if each.nodeid not in left_out]
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

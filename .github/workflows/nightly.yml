@@ -20,6 +20,7 @@ jobs:
         goal:
           - sim SEEDS=5000 FROM=${{ github.run_number }}0000
           - trial NAME=shifted-seeds SEED_SHIFT=${{ github.run_number }}000
+          - test-nightly
           - connectors
           - trial NAME=newest-python
           - trial NAME=mutants

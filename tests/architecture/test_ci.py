@@ -67,6 +67,8 @@ def test_what_a_plain_run_leaves_out_is_in_all_and_is_a_job_of_the_workflow():
     jobs = yaml.safe_load((ROOT / ".github/workflows/tests.yml").read_text())["jobs"]
     commands = {f"make {goal}" for goal in jobs["servers"]["strategy"]["matrix"]["goal"]}
     commands.add(jobs["kubernetes"]["steps"][-1]["run"].partition(" ")[2])
+    nightly = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]
+    commands |= {f"make {goal}" for goal in nightly["trials"]["strategy"]["matrix"]["goal"]}
     left_out = [step for step in choose(STEPS, names_to_run(["all"])) if step.name not in names_to_run([])]
     assert {step.name for step in left_out if step.command not in commands} == {"image"}
     assert "make kubernetes" in {step.command for step in left_out}

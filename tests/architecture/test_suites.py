@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from scripts.ci import STEPS
+from tests.nightly import RULES, nightly_among
 from tests.suites import SUITES, TESTS, suite_of
 from tests.support.source import ROOT
 
@@ -68,11 +69,34 @@ def test_pytest_collects_all_files_of_a_suite_and_imports_no_other(suite, tmp_pa
     for each in FILES:
         (copy := tmp_path / each.relative_to(ROOT)).parent.mkdir(parents=True, exist_ok=True)
         copy.write_text("def test(): pass" if suite_of(each) == suite else "raise ImportError")
-    for name in ("pyproject.toml", "tests/conftest.py", "tests/suites.py"):
+    for name in (
+        "pyproject.toml",
+        "tests/conftest.py",
+        "tests/suites.py",
+        "tests/nightly.py",
+        "tests/nightly.toml",
+    ):
         shutil.copy(ROOT / name, tmp_path / name)
     command = [sys.executable, "-B", "-m", "pytest", "--collect-only", "-q", "--suite", suite]
     collected = re.findall(r"(.+)::test\n", subprocess.check_output(command, cwd=tmp_path, text=True))
     assert {ROOT / each for each in collected} == {each for each in FILES if suite_of(each) == suite}
+
+
+@pytest.mark.parametrize(
+    ("rule", "moved"),
+    [({"every": 2}, "b"), ({"cases": "b$"}, "ac"), ({"cases": "renamed"}, ""), ({"see": "other"}, "abc")],
+)
+def test_a_test_keeps_a_case_in_the_plain_run_unless_it_names_another_test(rule, moved):
+    ids = ["t::one[a]", "t::other", "t::one[b]", "t::one[c]"]
+    assert nightly_among(ids, {"t::one": rule}) == {f"t::one[{each}]" for each in moved}
+
+
+def test_the_nightly_tests_exist_and_those_that_stand_in_for_them_stay():
+    stand_ins = [f"tests/{rule['see']}" for rule in RULES.values() if "see" in rule]
+    assert nightly_among(stand_ins) == set()
+    for each in (*RULES, *stand_ins):
+        file, name = each.split("::")
+        assert f"def {name}" in (ROOT / file).read_text() and suite_of(ROOT / file) != "quick", each
 
 
 def test_the_site_is_built_without_the_development_environment(tmp_path):
