@@ -173,6 +173,17 @@ async def test_a_tiers_start_that_has_waited_for_the_coordinator_is_judged_again
     assert await world.start_offset() == 2
 
 
+@patch("streamkeep_broker.groups.host.EXPIRY_S", 2.0)
+@simulated(offset_retention_ms="60s")
+async def test_a_groups_offsets_expire_except_in_the_topics_that_name_it(world):
+    await world.fill(1)
+    await world.admin.create_topic("other", partitions=1)
+    for place in (T, ("other", 0)):
+        await world.commit(0, place=place)
+    await asyncio.sleep(65)
+    assert list((await world.admin.list_group_offsets(["g"]))["g"]) == [T]
+
+
 @simulated()
 async def test_a_hold_wins_and_outlasts_a_change_of_the_names(world):
     await world.fill()

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from streamkeep_broker.groups import offsets
 from streamkeep_broker.log.partition_log import PartitionLog
-from streamkeep_broker.log.retention import NOTHING_NEEDED, GroupProgress
+from streamkeep_broker.log.retention import GroupProgress
 from tests.simulator.mutant import Mutant, look_with
 from tests.simulator.retention import story
 from tests.simulator.tiers import story as tiers_story
@@ -21,8 +21,9 @@ def count_unknown_as_finished():
 
 
 def ignore_groups(is_affected):
-    rightly = PartitionLog.needed_from.fget
-    wrongly = property(lambda log: NOTHING_NEEDED if is_affected(log) else rightly(log))
+    wrongly = property(
+        lambda log: log.progress.needed_from(() if is_affected(log) else log.settings.retain_for)
+    )
     return partial(patch.object, PartitionLog, "needed_from", wrongly)
 
 
