@@ -8,8 +8,10 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from streamkeep import Admin
+from streamkeep import Admin, Client
+from streamkeep_common.methods import GET_METADATA
 from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDirState
+from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 from tests.support.waiting import eventually
 from tests.trials.network.clients.sdk import admin_tls
 from tests.trials.network.machines import (
@@ -58,7 +60,8 @@ class Streamkeep:
     CLIENTS = ("sdk", "librdkafka", "java")
 
     def __init__(self, machines):
-        self.admin = Admin(BOOTSTRAP, tls=admin_tls(machines.folder))
+        self._client = Client(BOOTSTRAP, tls=admin_tls(machines.folder))
+        self.admin = Admin(self._client)
         self.processes = {}
         self._machines = machines
         self._streamctl = str(Path(sys.executable).with_name("streamctl"))
@@ -71,6 +74,7 @@ class Streamkeep:
 
     async def close(self):
         await self.admin.close()
+        await self._client.close()
 
     def start_server(self, role, number):
         address, port = host(number), PORTS[role]
@@ -129,9 +133,13 @@ class Streamkeep:
         ]
 
     async def settle(self):
-        """Wait until all replicas are in sync, and the preferred ones lead."""
+        """Wait until all coordinators are back, all replicas are in sync, and the preferred ones lead."""
 
         async def check():
+            ask = self._client.coordinators.ask_one
+            for address in BOOTSTRAP.split(","):
+                answer = await ask(address, GET_METADATA, GetMetadataRequest(), timeout_s=5)
+                assert not answer.stale, f"the coordinator at {address} has not rejoined"
             await self.admin.elect_leaders()
             for topic in await self.admin.describe_topics():
                 for each in topic.partitions:
