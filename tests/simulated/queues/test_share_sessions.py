@@ -370,8 +370,11 @@ def test_a_session_ends_when_a_truncation_takes_records_that_it_holds():
         held = await (session := group.session()).take(2)
         queue = group.world.broker._services.hosts.groups.find(QUEUE).queues.find(QUEUE)
         group.world.brokers[1].machine.process.call(lambda: queue.truncated(0, Cursor(1)))
-        assert await session.settle(held[1:], ACCEPT)
-        assert errors_of(await session.fetch()) == {ErrorCode.SHARE_SESSION_NOT_FOUND}
+        errors = await session.settle(held[1:], ACCEPT)
+        assert errors
+        if ErrorCode.SHARE_SESSION_NOT_FOUND not in errors:  # It reached the broker before the host's news.
+            errors = errors_of(await session.fetch())
+        assert errors == {ErrorCode.SHARE_SESSION_NOT_FOUND}
         assert counts(await session.take(1)) == [(0, 2)]
 
     with_group(story)
