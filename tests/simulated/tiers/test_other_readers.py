@@ -53,6 +53,10 @@ def test_a_queue_finishes_after_a_repair_and_accounts_for_the_jobs_that_were_giv
         gone = range(entry.base_offset, entry.end_offset)
         world.lose(key)
         assert await world.repair({FIRST: gone}) == {FIRST: set(gone)} and len(gone) == 5
+        if not has_begun:  # Even without workers, the queue's host may have read the jobs into its cache.
+            for broker_id, broker in world.cluster.brokers.items():
+                broker.kill()
+                await world.cluster.start_broker(broker_id)
         done = []
 
         async def work():
