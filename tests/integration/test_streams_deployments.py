@@ -258,6 +258,62 @@ def test_a_restart_repeats_no_result_or_failure_of_an_unchanged_program(shop, on
     assert (again.written, again.failed) == (0, 0)
 
 
+@pytest.mark.parametrize("kind", ["stream", "table", "foreign key"])
+def test_only_a_changed_program_computes_its_stored_rows_again(shop, kind, monkeypatch, caplog):
+    calls, outside = [], {"rate": 1}
+
+    def run(extra):
+        def version(shop):
+            priced = shop.table().map(lambda row: calls.append(row) or row * outside["rate"] + extra)
+            left = shop.orders() if kind == "stream" else shop.table("orders")
+            left.join(priced, lambda _, row: row, on=chr if kind == "foreign key" else None).to(shop.out)
+
+        shop.send("orders", a=ord("a"))
+        shop.run(version)
+        outside["rate"] += 1
+        return dict(shop.read())["a"], len(calls)
+
+    shop.send("customers", a=1)
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("streamkeep.streams.engine.task.Task.set_digests", lambda *_: None)
+        assert run(0) == (1, 1)
+    assert [run(extra) for extra in (0, 0, 10, 10)] == [(1, 1), (1, 1), (14, 2), (14, 2)]
+    assert caplog.text.count("before an upgrade") == 1
+
+
+def test_a_table_that_is_added_again_outlives_its_expired_offset(shop, caplog):
+    def new(shop):
+        shop.orders().join(shop.table(), max).to(shop.out)
+
+    shop.send("customers", a=1)
+    shop.run(new)
+    shop.follow_advice(Shop.orders)
+    shop.send("customers", a=2)
+    shop.trim("customers")
+    shop.send("customers", a=3)
+    shop.send("orders", a=0)
+    shop.run(new)
+    assert shop.read() == [("a", 3)]
+    assert "lacks the deleted records" in caplog.text
+
+
+def test_an_input_that_is_added_again_reopens_no_deleted_window(shop):
+    def version(shop, is_new):
+        orders = shop.orders()
+        if is_new:
+            orders = orders.left_join(shop.table(), lambda order, _: order)
+        orders.window(tumbling("10ms"), allowed_lateness="1h" if is_new else "0s").count(name="w").to(
+            shop.out
+        )
+
+    for is_new, times in ((False, ()), (True, (11, 12, 21)), (False, (31,)), (True, (13,))):
+        for time in times:
+            shop.send("orders", time, a=0)
+        metrics = shop.run(lambda it, is_new=is_new: version(it, is_new), finish=False)
+    assert [(it["start_ms"], it["value"]) for _, it in shop.read()] == [(10, 2), (20, 1)]
+    assert metrics.late == 1
+
+
 def test_a_restart_keeps_the_rows_of_a_map_that_queries_a_table_and_fails_now(shop, caplog):
     def version(shop):
         customers = shop.table()

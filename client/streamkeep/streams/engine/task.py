@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -59,6 +59,8 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """Which closed windows can still be corrected, for each step with `allowed_lateness`."""
     losses: dict[str, Loss] = msgspec.field(default_factory=dict)
     """The task's recent losses. Only its first input has them."""
+    digests: list[str] = msgspec.field(default_factory=list)
+    """The versions of the program that have computed the rows of the task's joins, as in `FillPlan`."""
 
 
 class StateChange(NamedTuple):
@@ -132,6 +134,9 @@ class Task:
         for operator in (self.operators[step] for each in self._lookups for step in each.table_steps):
             if isinstance(operator, TableJoin):
                 operator.is_looked_up = True
+        self.committed_digests: dict[Step, list[str]] = {}
+        """The digests that came with the offset of each input."""
+        self._digests: list[str] = []
         self._resume(offsets)
         self._committed = self._progress() if is_committed else []
         self._has_results = False
@@ -156,6 +161,12 @@ class Task:
             # Joins with a stream need only that the table is not behind, so batches can stay whole.
             min(ready, key=lambda each: each.span()[0 if each.step.is_table else 1]).process(END_OF_TIME)
         return True
+
+    def set_digests(self, digests: list[str]) -> None:
+        """Have the next commit record these digests, even if the task is idle."""
+        self._digests = digests
+        if any(each != digests for each in self.committed_digests.values()):
+            self._committed = []
 
     def fire_wall_timers(self) -> None:
         for each in self.processes:
@@ -223,7 +234,7 @@ class Task:
         kept = {each.step.name: each.kept() for each in self._windows if each.window.lateness_ms}
         offsets = {}
         for each in self.inputs:
-            progress = OffsetMetadata(steps=steps, watermark_dated=dated, kept=kept)
+            progress = OffsetMetadata(steps=steps, watermark_dated=dated, kept=kept, digests=self._digests)
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
@@ -239,20 +250,31 @@ class Task:
             progress = _metadata_of(committed)
             each.fetched = committed.offset
             self.context.losses |= progress.losses
-            for windows in self._windows:
-                windows.committed = progress.kept.get(windows.step.name, windows.committed)
+            self.committed_digests[each.step] = progress.digests
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
             for operator in self._stateful:
                 operator.frontier.time = max(
                     operator.frontier.time, progress.steps.get(operator.step.name, NO_TIME)
                 )
+        for windows in self._windows:
+            windows.committed = _last_kept(windows.step.name, offsets.values())
         dated = _metadata_of(offsets[self.inputs[0].topic_partition]).watermark_dated
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
             lookup.watermark_dated = max(times) if dated is None else dated
         for operator in self._stateful:
             operator.resume()
+
+
+def _last_kept(step: str, offsets: Iterable[CommittedOffset]) -> Kept | None:
+    """Return what a window step kept at the last commit. An input that the program did not read for a while
+    has the metadata of an earlier one.
+    """
+    known = [each for each in map(_metadata_of, offsets) if step in each.steps]
+    time = max((each.steps[step] for each in known), default=NO_TIME)
+    kept = [each.kept.get(step) for each in known if each.steps[step] == time]
+    return None if None in kept else max(filter(None, kept), default=None)
 
 
 def _metadata_of(committed: CommittedOffset) -> OffsetMetadata:

@@ -20,6 +20,7 @@ from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeover
+from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
@@ -146,16 +147,11 @@ class Deployment:
     chosen_topics: ChosenTopics
     max_letter_bytes: int
     about: About
+    fill_plan: FillPlan
 
     @property
     def added(self) -> Mapping[str, str]:
         return self.about.added
-
-    @property
-    def fill_plan(self) -> FillPlan:
-        internal = self.about.internal
-        computed = {topic for topic, each in internal.items() if each.has_computed_rows}
-        return FillPlan(self.added, computed, {topic: each.new_sinks for topic, each in internal.items()})
 
     async def check_members(self, clock: Clock) -> None:
         """Raise TopologyError if a member of the consumer group runs an incompatible program."""
@@ -191,8 +187,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     retention = RetentionWarnings()
     chosen = ChosenTopics(admin, layout, plan.named, retention)
     letter_bytes = await _letter_bytes(admin, options, plan.existing)
-    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current)
-    await deployment.check_members(client.clock)
+    await check_members(registry, client.clock, lambda other: other == client_id)
     others = {registry.topic: _COMPACTED, offsets_topic(graph.app): offset_copies.SETTINGS} | (
         {options.dead_letter_topic: LETTER_SETTINGS} if options.dead_letter_topic else {}
     )
@@ -205,7 +200,8 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     if current != plan.stored:
         await registry.record(current)
     await retention.load(admin, sorted(graph.output_topics))
-    return deployment
+    filling = plan_filling(graph, current)
+    return Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current, filling)
 
 
 def keep_formats(graph: Graph, recorded: About) -> None:

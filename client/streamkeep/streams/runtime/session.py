@@ -159,6 +159,7 @@ class Session:
                 )
             starts = await self.deployment.first_offsets(self.member, sorted({*spec.inputs} - {*offsets}))
             offsets |= {each: CommittedOffset(start) for each, start in starts.items()}
+            offsets |= await self._expired_tables(spec, offsets, backends)
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
             opened.pop_all()
@@ -166,6 +167,27 @@ class Session:
         # Even an idle task must replace marks that an earlier release left out or an operator overruled.
         is_committed = all(committed.values()) and not self._repartitions.topics
         return Restored(by_topic, offsets, is_committed)
+
+    async def _expired_tables(
+        self,
+        spec: TaskSpec,
+        offsets: Mapping[TopicPartition, CommittedOffset],
+        backends: Mapping[TopicPartition, Backend],
+    ) -> dict[TopicPartition, CommittedOffset]:
+        """Return the beginnings of the added or reset tables whose former offsets retention has passed."""
+        unfilled = [
+            TopicPartition(step.inputs[0].topic, spec.partition)
+            for step in spec.steps
+            if step.role is Role.TABLE
+            and step.topic in self.deployment.added
+            and not backends[TopicPartition(step.topic, spec.partition)].offset
+        ]
+        moved = {}
+        for each, start in (await self.member.beginning_offsets(unfilled) if unfilled else {}).items():
+            if offsets[each].offset < start:
+                _logger.warning("the table of %s lacks the deleted records below offset %d", each, start)
+                moved[each] = offsets[each]._replace(offset=start)
+        return moved
 
     async def _has_new_input(self, spec: TaskSpec) -> bool:
         """Return whether a task can lack offsets because a deployment has replaced its repartition topic."""

@@ -1,12 +1,12 @@
 """Fills a task's new tables and joins, and updates the rows that its joins have copied.
 
-It runs before the task's first record, and is committed with its first commit. It compares stores instead of
-recording its progress, so the next owner of an interrupted task simply does it again.
+It runs before the task's first record, and is committed with its first commit. That commit also records each
+join's digest, so the work is repeated only if it was interrupted or the program has changed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from typing import NamedTuple
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, map_column
 from streamkeep.streams.engine.filling.replay import ReadTopic, replay
-from streamkeep.streams.engine.filling.rows import Rows, TableRows, operator_of
+from streamkeep.streams.engine.filling.rows import Copies, Rows, TableRows, operator_of
 from streamkeep.streams.engine.foreign_keys import ForeignKeys, Results, Subscriptions
 from streamkeep.streams.engine.inputs import Source
 from streamkeep.streams.engine.joins import TableLookup
@@ -37,6 +37,10 @@ class FillPlan(NamedTuple):
     """The joins that may have rows which the program has computed, and might now compute differently."""
     new_sinks: Mapping[str, Collection[str]]
     """The output topics that were added together with each step."""
+    digests: Mapping[str, str]
+    """For each join, a hash that changes with its tables' functions and types, and with each reset."""
+    digest_format: str
+    """It is committed before the digests. Those of another format say nothing."""
 
 
 class Filler:
@@ -44,7 +48,9 @@ class Filler:
 
     def __init__(self, task: Task, plan: FillPlan, read: ReadTopic) -> None:
         self._operators = task.operators
+        self._task = task
         self._plan = plan
+        self._unfinished: set[Step] = set()
         self._read = read
         self._new = {
             step
@@ -57,7 +63,7 @@ class Filler:
 
     def run(self) -> None:
         for step, operator in self._operators.items():
-            if step.topic not in self._plan.computed and self._new.isdisjoint(step.upstream()):
+            if not self._needs_filling(step):
                 continue
             match operator:
                 case SourceTable():
@@ -68,10 +74,33 @@ class Filler:
                     self._fill_table_join(operator)
                 case Subscriptions():
                     table = TableRows(step.inputs[0], self._operators)
-                    rows = table.differing(operator, operator.store.peek, is_new=step in self._new)
-                    self._send(table, rows, operator)
+                    self._send(table, self._differing(table, operator, operator.store.peek), operator)
                 case Results():
                     self._fill_left_rows(operator)
+        if joins := [step for step in self._operators if step.topic in self._plan.digests]:
+            digests = [self._plan.digests[step.topic] for step in joins if step not in self._unfinished]
+            self._task.set_digests([self._plan.digest_format, *digests])
+
+    def _needs_filling(self, step: Step) -> bool:
+        if step.topic not in self._plan.computed and self._new.isdisjoint(step.upstream()):
+            return False
+        committed = self._committed_digests(step)
+        return not committed or any(self._plan.digests.get(step.topic) not in each for each in committed)
+
+    def _committed_digests(self, step: Step) -> list[list[str]]:
+        found = (self._task.committed_digests.get(each, []) for each in step.upstream(within_task=True))
+        return [each for each in found if self._plan.digest_format in each]
+
+    def _differing(
+        self, table: TableRows, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None]
+    ) -> Rows:
+        if join.step in self._new:
+            return table.differing(join, copy_of, Copies.NONE)
+        has_changed = self._committed_digests(join.step) or not self._new.isdisjoint(table.step.upstream())
+        rows = table.differing(join, copy_of, Copies.OUTDATED if has_changed else Copies.UNKNOWN)
+        if table.has_stale_copies:
+            self._unfinished.add(join.step)
+        return rows
 
     def _fill_table(self, table: SourceTable) -> None:
         for batch, keys in replay(self._source_of(table), self._read, reports_errors=True):
@@ -83,13 +112,13 @@ class Filler:
     def _fill_lookup(self, join: TableLookup) -> None:
         table, history = TableRows(join.step.inputs[1], self._operators), join.history
         is_new = join.step in self._new
-        rows = table.differing(join, history.newest_row, is_new=is_new)
+        rows = self._differing(table, join, history.newest_row)
         join.placement.check_records(rows, 1)
         changed: set[bytes] = set()
         if is_new:
             join.watermark_dated = NO_TIME
         if isinstance(table.table, SourceTable) and not join.step.config.is_latest and (rows or is_new):
-            changed, dated = self._replay_versions(join, table, None if is_new else rows)
+            changed, dated = self._replay_versions(join, table, rows)
             # A table need not be sorted by time, so its stored row may be any of the key's versions.
             rows = {
                 key: row
@@ -101,17 +130,19 @@ class Filler:
         self._report(join, len(changed | rows.keys()))
 
     def _replay_versions(
-        self, join: TableLookup, table: TableRows, wanted: Rows | None
+        self, join: TableLookup, table: TableRows, rows: Rows
     ) -> tuple[set[bytes], set[bytes]]:
-        """Take the versions of the `wanted` rows, or of all, from the table's topic, which has their times.
+        """Take the versions of `rows`, or of all in a new join, from the topic, which has their times.
         Return the keys that have changed, and those whose newest version was in the topic.
         """
         history, source = join.history, self._source_of(table.table)
-        known = {key: found[-1][0] for key in wanted or () if (found := history.versions(key))}
+        known = {key: found[-1][0] for key in rows if (found := history.versions(key))}
         changed, dated = set[bytes](), set[bytes]()
-        for batch, keys in replay(source, self._read, table.derivations, reports_errors=False):
-            encode = skipping_none(table.step.value.encode_state)
-            values = join.raw_values(batch, 1) or map_column(encode, batch.values)[0]
+        for read, read_keys in replay(source, self._read, reports_errors=False):
+            wanted = [index for index, key in enumerate(read_keys) if key in rows or join.step in self._new]
+            batch, keys = read.take(wanted), [read_keys[index] for index in wanted]
+            records = zip(keys, table.table.raw_values(batch, 0) or (), strict=True)
+            values = [table.version(join, key, data, rows) for key, data in records]
             missing = []
             for index, (key, row, time) in enumerate(zip(keys, values, batch.row_times(), strict=True)):
                 if key in known:
@@ -119,7 +150,7 @@ class Filler:
                         changed.add(key)
                     if time == known[key]:
                         dated.add(key)
-                elif wanted is None or key in wanted:
+                else:
                     missing.append(index)
             if added := [keys[index] for index in missing]:
                 join.add_versions(batch.with_values(values).take(missing), added)
@@ -132,9 +163,7 @@ class Filler:
 
     def _fill_table_join(self, join: TableJoin) -> None:
         sides = [
-            TableRows(each, self._operators).differing(
-                join, partial(join.row, side), is_new=join.step in self._new
-            )
+            self._differing(TableRows(each, self._operators), join, partial(join.row, side))
             for side, each in enumerate(join.step.inputs)
         ]
         if keys := list(sides[0] | sides[1]):
@@ -167,7 +196,7 @@ class Filler:
     def _fill_left_rows(self, join: Results) -> None:
         references = operator_of(self._operators, join.step.inputs[0], ForeignKeys)
         table, is_new = TableRows(references.step.inputs[0], self._operators), join.step in self._new
-        rows = table.differing(join, join.left_row, is_new=is_new)
+        rows = self._differing(table, join, join.left_row)
         if not is_new:  # A row for which `on` fails has no copy, and has been reported.
             absent = [key for key in rows if join.left_row(key) is None]
             _, errors = map_column(references.foreign_key_of, [rows[key] for key in absent])

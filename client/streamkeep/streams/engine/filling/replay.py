@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from streamkeep.consumer.records import ConsumedBatch
@@ -28,11 +28,9 @@ class _Collector(Operator):
         self.batches.append(batch)
 
 
-def replay(
-    source: Source, read: ReadTopic, derivations: Sequence[Step] = (), *, reports_errors: bool
-) -> Iterator[tuple[Columns, list[bytes]]]:
-    """Yield the updates that `source` has already read, after the steps `derivations`, with their serialized
-    keys. No record is counted or becomes a dead letter a second time.
+def replay(source: Source, read: ReadTopic, *, reports_errors: bool) -> Iterator[tuple[Columns, list[bytes]]]:
+    """Yield the updates that `source` has already read, with their serialized keys. No record is counted
+    or becomes a dead letter a second time.
     """
     environment = replace(source.context.environment, metrics=Metrics())
     if not reports_errors:
@@ -48,7 +46,4 @@ def replay(
         while reader.queue:
             reader.process(END_OF_TIME)
             while collector.batches:
-                batch, keys = collector.encode_keys(collector.batches.pop(0))
-                for step in derivations:
-                    batch = collector.call_for_rows(step.config, batch, batch.values)
-                yield batch, keys
+                yield collector.encode_keys(collector.batches.pop(0))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum, auto
 from typing import Any, TypeVar
 
 from streamkeep.serializers import SchemaRegistryError
@@ -25,10 +26,24 @@ _NO_OFFSET = -1
 _logger = get_logger(__name__)
 
 
+class Copies(Enum):
+    """Which program has computed the rows that a join has."""
+
+    NONE = auto()
+    OUTDATED = auto()
+    UNKNOWN = auto()
+    """Its offsets do not say. Calling the functions again could change a correct program's results."""
+
+
 def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -> T:
     operator = operators[step]
     assert isinstance(operator, kind), f"step '{step.name}' must be a {kind.__name__}"
     return operator
+
+
+def _warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
+    if join.context.environment.may_warn(outcome, join.step.name):
+        _logger.warning("step '%s' %s, such as that of key %r: %r", join.step.name, outcome, key, error)
 
 
 class TableRows:
@@ -41,40 +56,68 @@ class TableRows:
         """Whether joins store the rows as their producers wrote them."""
         self.derivations: list[Step] = []
         """The `map` and `filter` steps between the stored table and `step`, in their order."""
+        self.has_stale_copies = False
         while step is not self.table.step:
             if step.operator is MapRows:
                 self.derivations.insert(0, step)
             step = step.inputs[0]
 
     def differing(
-        self, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None], *, is_new: bool
+        self, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None], copies: Copies
     ) -> Rows:
         """Return the rows whose copies in `join` are missing or outdated. A row that fails meets the error
         policy in a new join. Elsewhere its copy stays, so that a passing failure deletes nothing.
         """
         rows: Rows = {}
+        if copies is Copies.UNKNOWN:
+            self._warn_of_unknown(join)
+            if self._is_joined or any(each.action != "filter" for each in self.derivations):
+                return rows
         for key in self._keys(join):
-            copy = copy_of(key)
+            copy, stored = copy_of(key), self.table.store.peek(key)
             try:
-                row = self._encoded(key)
-                # A function that reads the clock or draws a random number has not changed the row.
-                if not self.are_equal(row, copy) and (is_new or self.are_equal(row, self._encoded(key))):
+                # A filter changes no row, so a new field shows without a call.
+                if copies is Copies.UNKNOWN and (copy is None or self.are_equal(self._row(stored, ()), copy)):
+                    continue
+                if not self.are_equal(row := self._row(stored, self.derivations), copy):
                     rows[key] = row
             except SchemaRegistryError:
                 raise
             except Exception as error:
-                if is_new:
-                    join.fail(
-                        Columns([self.step.key.decode(key)], [self.table.store.peek(key)], [0]), 0, error
-                    )
-                elif copy is not None and join.context.environment.may_warn("old row", join.step.name):
-                    _logger.warning(
-                        "step '%s' keeps the earlier form of rows that now fail, such as that of key %r: %r",
-                        join.step.name,
-                        key,
-                        error,
-                    )
+                if copies is Copies.NONE:
+                    join.fail(Columns([self.step.key.decode(key)], [stored], [0]), 0, error)
+                else:
+                    self.has_stale_copies |= copy is not None
+                    _warn_of_failure(join, "keeps the earlier form of rows that now fail", key, error)
         return rows
+
+    def version(self, join: StatefulOperator, key: bytes, data: bytes | None, rows: Rows) -> bytes | None:
+        """Return the row for a record of the table's topic. `rows` is the result of `differing`."""
+        if data == self.table.store.peek(key):
+            return rows.get(key)
+        try:
+            return self._row(data, self.derivations)
+        except SchemaRegistryError:
+            raise
+        except Exception as error:
+            _warn_of_failure(join, "lacks the earlier versions of rows that fail", key, error)
+            return None
+
+    @property
+    def _is_joined(self) -> bool:
+        return self.table.step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY)
+
+    def _warn_of_unknown(self, join: StatefulOperator) -> None:
+        environment, name = join.context.environment, join.step.name
+        has_computed = (self.derivations or self._is_joined) and not join.store.is_empty()
+        if has_computed and environment.may_warn("unknown rows", name, once=True):
+            _logger.warning(
+                "step '%s' keeps the rows that it computed before an upgrade or a reset of offsets. If the "
+                "functions or types of its tables changed too, run `streamctl streams reset %s --step %s`.",
+                name,
+                environment.options.name,
+                name,
+            )
 
     def are_equal(self, row: bytes | None, copy: bytes | None) -> bool:
         """Return whether two stored rows have the same value. Their bytes can differ, as those of sets do."""
@@ -101,12 +144,11 @@ class TableRows:
             keys += join.store.all_keys()
         return (key for key in dict.fromkeys(keys) if not key.startswith(RESERVED))
 
-    def _encoded(self, key: bytes) -> bytes | None:
-        stored: bytes | None = self.table.store.peek(key)
+    def _row(self, stored: bytes | None, derivations: Iterable[Step]) -> bytes | None:
         if stored is None or self.is_raw:
             return stored
         value = self._value_of(stored)
-        for step in self.derivations:
+        for step in derivations:
             value = step.config(value)
         return None if value is None else self.step.value.encode_state(value)
 
