@@ -40,7 +40,7 @@ class Plan:
 
     @property
     def changes(self) -> list[Change]:
-        return describe_changes(self.layout, self.stored, self.current)
+        return describe_changes(self.layout, self.stored, self.current, self.existing)
 
     @property
     def changed_steps(self) -> list[str]:

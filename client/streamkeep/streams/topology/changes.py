@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -19,7 +19,10 @@ class Change(NamedTuple):
     is_exact: bool = True
 
 
-def describe_changes(layout: Layout, stored: About | None, current: About) -> list[Change]:
+def describe_changes(
+    layout: Layout, stored: About | None, current: About, existing: Container[str]
+) -> list[Change]:
+    """`existing` are the topics that exist before the deployment."""
     if stored is None:
         return [Change("it starts for the first time, and reads its inputs from the beginning")]
     changes = list(_topic_changes(stored, current))
@@ -33,7 +36,19 @@ def describe_changes(layout: Layout, stored: About | None, current: About) -> li
             changes += _additions(stored.internal[step.topic], new)
         elif not is_reset or new.kind == "other":
             changes += _new_step(step)
-    return changes
+    return [*changes, *_stale_outputs(layout, stored, existing)]
+
+
+def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> Iterator[Change]:
+    """A join that starts again does not know its earlier results, so it cannot delete them."""
+    for sink in (each for each in layout.graph.steps if each.role is Role.SINK and each.is_table):
+        joins = (each for each in sink.upstream() if each.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY))
+        if sink.topic in existing and any(each.topic not in stored.internal for each in joins):
+            yield Change(
+                f"topic '{sink.topic}' keeps any earlier row for which its join now has no result; "
+                "to drop those, delete the topic when you reset the join",
+                is_exact=False,
+            )
 
 
 def _topic_changes(stored: About, current: About) -> Iterator[Change]:

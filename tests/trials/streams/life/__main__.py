@@ -5,6 +5,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from streamkeep.errors import StoppedError
 from streamkeep.testing import Cluster
 from tests.trials.streams.life.story import Story
 
@@ -14,6 +15,8 @@ def passes(seed):
         story = Story(cluster, Path(folder), seed)
         try:
             story.live()
+        except StoppedError:  # The application has taken a signal that was meant for the trial.
+            raise
         except Exception as error:
             print(f"life story {seed} FAILED: {''.join(traceback.format_exception_only(error))}", flush=True)
             return False

@@ -55,6 +55,8 @@ class Judge:
                 self._since |= {(step, column): self.first for column in ("", *AGGREGATES[-1])}
             for column, step in re.findall(r"'(\w+)' of step '(\w+)' starts from", warning):
                 self._since[step, column] = self.first
+            if "-located' keeps any earlier row" in warning:
+                self._located.clear()
             if "step 'windows' drops late records" in warning:
                 self._late += backlog
 
