@@ -9,7 +9,9 @@ from __future__ import annotations
 import errno
 import os
 import queue
+import signal
 import sys
+import threading
 from _queue import SimpleQueue
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -196,3 +198,21 @@ def signal_action_setter() -> Callable[[int, int | None], int | None] | None:
         return None
     signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_void_p)
     return signature(("PyOS_setsig", ctypes.pythonapi))  # part of the stable C API
+
+
+@contextmanager
+def interrupting_main_thread(handler: Callable[[], None]) -> Iterator[Callable[[], None]]:
+    """Yield a function with which another thread makes this one call `handler`, even during a blocking call.
+
+    That function does nothing on Windows, if this is not the main thread, or if the program handles SIGURG.
+    """
+    ident = threading.get_ident()
+    can_signal = IS_UNIX and ident == threading.main_thread().ident
+    if sys.platform != "win32" and can_signal and signal.getsignal(signal.SIGURG) == signal.SIG_DFL:
+        signal.signal(signal.SIGURG, lambda _number, _frame: handler())
+        try:
+            yield lambda: signal.pthread_kill(ident, signal.SIGURG)
+        finally:
+            signal.signal(signal.SIGURG, signal.SIG_DFL)
+    else:
+        yield lambda: None

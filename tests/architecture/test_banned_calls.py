@@ -50,6 +50,8 @@ EDGES = (
     "client/streamkeep/queues/processes/",
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/serializers/registry/",
+    "client/streamkeep/streams/runtime/stop_timeout.py",
+    "client/streamkeep/streams/runtime/threads.py",
     "client/streamkeep/tables/sending.py",
     "client/streamkeep_django/",
     "services/streamkeep_services/web/serving.py",

@@ -13,7 +13,8 @@ from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.times import duration_text
 from streamkeep_common.retry import RetryPolicy
-from streamkeep_common.tasks import AutoResetEvent
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.tasks import AutoResetEvent, start_task
 
 _BACKOFF = RetryPolicy(first_wait_ms=100, max_wait_ms=10_000)
 _CLEAN_UP_S = 1.0
@@ -80,7 +81,7 @@ class AsyncCalls:
     async def _wait(self, timeout_s: float | None) -> None:
         for policy, lane in self._lanes.items():
             for _ in range(min(policy.concurrency - len(lane.callers), self.queued(policy))):
-                lane.callers[asyncio.Task(self._serve(policy, lane))] = None
+                lane.callers[start_task(self._serve(policy, lane))] = None
         await asyncio.sleep(0)
         await self._news.wait(timeout_s)
 
@@ -117,7 +118,7 @@ class AsyncCalls:
                 if task not in self._lanes[policy].callers:
                     raise
             self._metrics.retried += 1
-            await asyncio.sleep(0 if self._rng is None else _BACKOFF.wait_s(failures, self._rng))
+            await RealClock().sleep(0 if self._rng is None else _BACKOFF.wait_s(failures, self._rng))
         return await self._attempt(policy, value, task)
 
     async def _attempt(self, policy: CallPolicy, value: Any, task: asyncio.Task[None]) -> Any:

@@ -5,10 +5,8 @@ date for views and global tables.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future
+from collections.abc import Iterator, Mapping
 from functools import partial
-from threading import Thread
 from typing import Any
 
 from streamkeep._cluster.client import Client
@@ -21,6 +19,7 @@ from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.stopping import Stopping
+from streamkeep.streams.runtime.threads import in_thread
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import MIB
 from streamkeep_common.tasks import cancel_and_wait, start_task
@@ -85,28 +84,7 @@ class _StoreWriter:
         while self._changes:
             changelog, changes = self._changes.popitem()
             write = self._backends[changelog].write
-            await _in_thread(partial(write, changes, self._offsets[changelog]))
-
-
-async def _in_thread(work: Callable[[], None]) -> None:
-    """Even if cancelled, return only when `work` has, so that the caller can then close the store."""
-    # Executors refuse work once the main thread has ended, which an application's thread may outlive.
-    outcome: Future[None] = Future()
-
-    def run() -> None:
-        try:
-            work()
-        except BaseException as error:
-            outcome.set_exception(error)
-        else:
-            outcome.set_result(None)
-
-    Thread(target=run, name="streamkeep-restore").start()
-    ended = asyncio.wrap_future(outcome)
-    try:
-        await asyncio.shield(ended)
-    finally:
-        await asyncio.wait([ended])
+            await in_thread(partial(write, changes, self._offsets[changelog]))
 
 
 def read_below(

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import signal
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from streamkeep_common.platforms import IS_UNIX
+from streamkeep_common.platforms import interrupting_main_thread
 
 _CHECK_S = 0.1
 _INTERRUPT_S = 0.5
@@ -67,21 +65,3 @@ class StopTimeout:
         self._is_over = not ended.wait(min(timeout_s, threading.TIMEOUT_MAX))
         while not ended.wait(_INTERRUPT_S):
             interrupt()
-
-
-@contextmanager
-def interrupting_main_thread(handler: Callable[[], None]) -> Iterator[Callable[[], None]]:
-    """Yield a function with which another thread makes this one call `handler`, even during a blocking call.
-
-    That function does nothing on Windows, if this is not the main thread, or if the program handles SIGURG.
-    """
-    ident = threading.get_ident()
-    can_signal = IS_UNIX and ident == threading.main_thread().ident
-    if sys.platform != "win32" and can_signal and signal.getsignal(signal.SIGURG) == signal.SIG_DFL:
-        signal.signal(signal.SIGURG, lambda _number, _frame: handler())
-        try:
-            yield lambda: signal.pthread_kill(ident, signal.SIGURG)
-        finally:
-            signal.signal(signal.SIGURG, signal.SIG_DFL)
-    else:
-        yield lambda: None
