@@ -60,7 +60,7 @@ class WaitingJobs:
         self._consumer: QueueConsumer[Any, Any] | None = None
         self._topic_id = b""
         self._ends: dict[int, int] = {}
-        self._retentions = Retentions(self._client)
+        self._retentions = Retentions(self._client, queue)
         self._held: dict[Place, AnyJob] = {}
         """The jobs that the current consumer has received."""
         self._taken: set[Place] = set()

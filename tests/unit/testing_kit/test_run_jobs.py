@@ -130,3 +130,11 @@ def test_a_job_that_a_worker_would_refuse_becomes_a_dead_letter_and_frees_its_ke
     assert run(cluster, order="key") == [b"next"]
     (letter,) = cluster.records("q.dead")
     assert b"a redrive runs it at once" in dict(letter.headers)["error.message"]
+
+
+@pytest.mark.parametrize(("names", "ran"), [("q", [b"distant"]), ("another", [])])
+def test_a_job_beyond_retention_runs_only_if_the_topic_waits_for_its_queue(cluster, names, ran):
+    with Admin(cluster.bootstrap) as admin:
+        admin.alter_topic_settings("t", set={"retain_for": names})
+    send(cluster, [b"distant"], due=30 * DAY)
+    assert run(cluster) == ran
