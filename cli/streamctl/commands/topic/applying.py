@@ -8,11 +8,13 @@ from typing import Literal, NamedTuple
 from streamctl.cluster import Cluster
 from streamctl.commands.topic.changes import NewTopic, TopicChanges, change_topic, create_topic
 from streamctl.errors import CommandError, exit_code_for
+from streamctl.reports.removed_readers import removal_warning
 from streamctl.text import counted
 from streamkeep_common.errors import StreamkeepError, TopicExistsError, from_proto
 from streamkeep_common.findings import listed
 from streamkeep_common.holds import hold_of
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC, SETTING_SOURCE_UNKNOWN
@@ -78,6 +80,9 @@ async def _update(cluster: Cluster, name: str, wanted: NewTopic, *, validate_onl
     changes = needed_changes(topic, wanted)
     if not changes:
         return Applied(name, "unchanged", [])
+    names = changes.settings.get(RETAIN_FOR)
+    if validate_only and names is not None and (warning := await removal_warning(cluster, name, names)):
+        cluster.warn(warning)
     _, moves, differences = await change_topic(
         cluster, name, changes, validate_only=validate_only, keeps_hold=True
     )

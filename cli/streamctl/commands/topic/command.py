@@ -32,6 +32,7 @@ from streamctl.watch import WatchedCommand, query_and_show, watch_option
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.commands.partition.planned import PlannedMove
+    from streamctl.commands.topic.changes import TopicChanges
     from streamctl.reports.topics import TopicDescription
     from streamkeep_proto.v1.coordinator_pb2 import TopicOutcome
 
@@ -42,6 +43,8 @@ _new_topic = click.argument("name", metavar="TOPIC")
 def _settings(
     _context: click.Context, _parameter: click.Parameter, values: tuple[str, ...]
 ) -> dict[str, str]:
+    if len({each for each in values if each.startswith("retain_for=")}) > 1:
+        raise click.BadParameter("give retain_for once, with all its names, as in retain_for=billing,audit")
     return named_values(values)
 
 
@@ -253,6 +256,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     help="Replicas of each partition; new ones are copied.",
 )
 @click.option("--wait", is_flag=True, help="Wait until the new replicas are copied.")
+@yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
@@ -266,6 +270,7 @@ def alter(
     partitions: int | None,
     replication_factor: int | None,
     wait: bool,
+    yes: bool,
     dry_run: bool,
 ) -> None:
     """Change the settings, partition count or replication factor of TOPIC.
@@ -275,18 +280,16 @@ def alter(
     streamctl topic alter flights --replication-factor 3 --dry-run    preview
 
     Adding partitions may change the partition to which a key is sent.
+    On a terminal, removing a name from retain_for asks for confirmation.
     With --replication-factor, the JSON output is a list of moves, as for `partition reassign`.
     """
     from streamctl.commands.topic.changes import TopicChanges, change_topic
     from streamctl.connection import ask
 
     changes = TopicChanges(settings, unset, partitions, replication_factor)
-    if not changes:
-        raise click.UsageError("nothing to change: give --set, --unset, --partitions or --replication-factor")
-    if both := sorted(settings.keys() & set(unset)):
-        raise click.UsageError(f"cannot both --set and --unset {', '.join(both)}")
-    if wait and replication_factor is None:
-        raise click.UsageError("--wait requires --replication-factor")
+    _check_usage(changes, wait=wait)
+    if "retain_for" in (*settings, *unset):
+        _confirm_readers(invocation, name, settings.get("retain_for", ""), yes=yes or dry_run)
     outcome, moves, differences = ask(
         invocation, lambda cluster: change_topic(cluster, name, changes, validate_only=dry_run)
     )
@@ -296,6 +299,24 @@ def alter(
         _follow(invocation, name, moves, wait=wait, dry_run=dry_run)
     elif invocation.is_data and outcome is not None:
         emit(invocation, _outcome_fields(outcome))
+
+
+def _check_usage(changes: TopicChanges, *, wait: bool) -> None:
+    if not changes:
+        raise click.UsageError("nothing to change: give --set, --unset, --partitions or --replication-factor")
+    if both := sorted(changes.settings.keys() & set(changes.unset)):
+        raise click.UsageError(f"cannot both --set and --unset {', '.join(both)}")
+    if wait and changes.replication_factor is None:
+        raise click.UsageError("--wait requires --replication-factor")
+
+
+def _confirm_readers(invocation: Invocation, name: str, retain_for: str, *, yes: bool) -> None:
+    from streamctl.connection import ask
+    from streamctl.reports.removed_readers import removal_warning
+
+    if warning := ask(invocation, lambda cluster: removal_warning(cluster, name, retain_for)):
+        note(warning)
+        confirm_change(invocation, f"Change the retain_for of topic '{name}'?", yes=yes)
 
 
 def _changed_text(

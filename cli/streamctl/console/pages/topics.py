@@ -13,11 +13,12 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.reports.removed_readers import removal_warning
 from streamctl.reports.retention.notices import holders_table
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
 from streamctl.text import setting_text, size_text
 from streamkeep.admin.settings import source_name
-from streamkeep_common.settings.topic import TOPIC_SETTINGS
+from streamkeep_common.settings.topic import RETAIN_FOR, TOPIC_SETTINGS
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
 
@@ -122,10 +123,12 @@ async def create(visit: Visit) -> Done:
 @section.action("/topics/{topic}/settings")
 async def alter(visit: Visit) -> Done:
     admin, name, value = visit.cluster.admin, visit.required("setting"), visit.text("value").strip()
+    warning = await removal_warning(visit.cluster, visit.topic, value) if name == RETAIN_FOR else ""
     await admin.alter_topic_settings(
         visit.topic, set={name: value} if value else {}, unset=[] if value else [name]
     )
-    return Done(f"Set {name} to {value or 'its default'}.", topic_url(visit.topic, "settings"))
+    message = f"Set {name} to {value or 'its default'}. {warning}"
+    return Done(message.rstrip(), topic_url(visit.topic, "settings"))
 
 
 @section.action("/topics/{topic}/partitions")
