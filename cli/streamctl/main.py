@@ -71,7 +71,7 @@ SECTIONS = {
         ),
         "streams": LazyCommand(
             "streamctl.commands.streams.command:streams",
-            "Run, show and reset stream processing applications.",
+            "Run, check, show and reset stream processing applications.",
         ),
         "connect": LazyCommand(
             "streamctl.commands.connect.command:connect",

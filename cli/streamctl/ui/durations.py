@@ -16,6 +16,7 @@ class Milliseconds:
     """
 
     maximum_ms: int
+    minimum_ms: int = 0
 
     def __call__(self, _context: object, _parameter: object, text: str | None) -> int | None:
         from streamkeep_common.settings.types import duration
@@ -23,7 +24,7 @@ class Milliseconds:
         if text is None:
             return None
         try:
-            length_ms = duration(0, self.maximum_ms).parse(text)
+            length_ms = duration(self.minimum_ms, self.maximum_ms).parse(text)
         except ValueError as error:
             raise click.BadParameter(str(error)) from None
         if length_ms and (number := text.strip())[-1].isdigit():

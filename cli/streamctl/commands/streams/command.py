@@ -23,6 +23,7 @@ from streamctl.invocation import (
 from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.durations import Milliseconds
 from streamctl.ui.output import emit, note
 from streamctl.ui.positions import parse_position
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
@@ -41,14 +42,6 @@ def _listen_address(_context: click.Context, _option: click.Parameter, text: str
         return Address(lowest_port=0, optional=True).parse(f"127.0.0.1:{text}" if text.isdigit() else text)
     except ValueError as error:
         raise click.BadParameter(f"expected a port or HOST:PORT, such as 7609, not {text!r}") from error
-
-
-def _timeout_ms(_context: click.Context, _option: click.Parameter, text: str) -> int:
-    from streamkeep_common.settings.durations import parse_duration_ms
-
-    if not (timeout_ms := parse_duration_ms(text)):
-        raise click.BadParameter(f"expected a positive duration, such as 90s or 10m, not {text!r}")
-    return timeout_ms
 
 
 @click.group(cls=NounGroup)
@@ -83,7 +76,7 @@ def streams() -> None:
     default="10m",
     show_default=True,
     metavar="DURATION",
-    callback=_timeout_ms,
+    callback=Milliseconds(365 * 86_400_000, minimum_ms=1),
     help="Fail /healthz when a task has not committed its work for this long.",
 )
 @cluster_options
