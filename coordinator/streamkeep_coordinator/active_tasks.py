@@ -240,15 +240,17 @@ class ActiveTasks:
         for ended in self._ended:
             await ended.wait_ended()
 
-    def _resign(self) -> None:
+    def _resign(self, successor: int) -> None:
         if self._clock.monotonic() - self._resigned_at >= RESIGN_EVERY_S:
             self._resigned_at = self._clock.monotonic()
         if self._clock.monotonic() - self._resigned_at <= RESIGNING_S:
-            self._transfer_leadership("the links of half of the machines to this coordinator are failing")
+            self._transfer_leadership(
+                "the links of half of the machines to this coordinator are failing", successor
+            )
 
-    def _transfer_leadership(self, reason: str = "lost contact with all brokers") -> None:
+    def _transfer_leadership(self, reason: str = "lost contact with all brokers", to: int = 0) -> None:
         _logger.warning("%s; transferring leadership to another coordinator", reason)
         try:
-            self._consensus.transfer()
+            self._consensus.transfer(to)
         except StreamkeepError as error:
             _logger.warning("could not transfer leadership: %s", error)

@@ -60,6 +60,7 @@ class Probe:
         self.address, self.route = address, route
         self.answer: Echo | None = None
         self.answered_at = self._settled_at = -math.inf
+        self.first_answered_at = math.inf
         self._network, self._clock, self._interval_s, self._own_lag_s = surroundings
         self._asked_at: float | None = None
         self._was_late_s = self._round_trip_s = 0.0
@@ -200,6 +201,7 @@ class Probe:
             raise RpcError(Status.UNAVAILABLE, "the server is stopping")
         answer.ClearField("padding")
         self.answer, self.answered_at = answer, self._clock.monotonic()
+        self.first_answered_at = min(self.first_answered_at, self.answered_at)
 
     def _begin_wait(self, at: float) -> None:
         if self._asked_at is None:

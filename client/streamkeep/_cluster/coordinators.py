@@ -232,7 +232,9 @@ class Coordinators:
             of_kind = (error for error in failures.values() if isinstance(error, kind))
             chosen = next((error for error in of_kind if _SILENT not in error.message), None)
             if isinstance(chosen, NotActiveError):
-                return NoQuorumError(f"none of the coordinators at {tried} is active")
+                expired = [each.message for each in failures.values() if SERVER_EXPIRED in each.message]
+                doubt = f", unless it is one that cannot be asked: {expired[0]}" if expired else ""
+                return NoQuorumError(f"none of the coordinators at {tried} is active{doubt}")
             if chosen is not None and not self.cluster_id and any(each in chosen.message for each in _CLOSED):
                 return type(chosen)(
                     f"no coordinator at {tried} could answer: {chosen.message}. {_WRONG_PORT}"

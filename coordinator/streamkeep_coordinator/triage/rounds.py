@@ -30,8 +30,8 @@ _logger = logging.getLogger(__name__)
 class Rounds:
     """Sets brokers aside and takes them back. `doubts` holds the trouble that has no verdict.
 
-    `lag_s` returns this coordinator's lag, and `resign` hands its leadership to another. `on_failure` is
-    called with any unexpected error.
+    `lag_s` returns this coordinator's lag, and `resign` hands its leadership to the given one, or to any for
+    0. `on_failure` is called with any unexpected error.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class Rounds:
         *,
         timeout_s: float,
         lag_s: Callable[[], float],
-        resign: Callable[[], None],
+        resign: Callable[[int], None],
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.doubts: list[Doubt] = []
@@ -80,8 +80,8 @@ class Rounds:
         patients = self._patients(self._controller.image)
         verdicts = self._triage.decide(patients, self._clock.monotonic(), own_lag_s=self._lag_s())
         self.doubts = verdicts.doubts
-        if verdicts.suspects_coordinator:
-            self._resign()
+        if verdicts.suspects_coordinator or verdicts.successor:
+            self._resign(verdicts.successor)
         for broker_id, mark in verdicts.changes.items():
             await self._mark(broker_id, mark)
 

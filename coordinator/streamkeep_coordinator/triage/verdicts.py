@@ -10,7 +10,7 @@ All times are in seconds of running time. This module performs no I/O.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
@@ -34,6 +34,8 @@ class Verdicts(NamedTuple):
     doubts: list[Doubt]
     suspects_coordinator: bool = False
     """Whether half of the machines find this coordinator silent on all connections, so it should resign."""
+    successor: int = 0
+    """A coordinator to which most machines can connect while they cannot to this one, or 0."""
 
 
 class _Suspicion(NamedTuple):
@@ -64,6 +66,7 @@ class Triage:
         unexplained = doubts(patients, found)
         silent = [link for link, each in found.doubtful.items() if _is_silent(each)]
         should_resign = bool(found.broken) and _implicate_coordinator(patients, silent, machines)
+        successor = _successor(patients, found, machines)
         if _implicate_coordinator(patients, found.doubtful, machines):
             others = {link: each for link, each in found.doubtful.items() if link.target != COORDINATOR}
             found = found._replace(doubtful=others)
@@ -78,7 +81,7 @@ class Triage:
         )
         self._well_since = {each: self._well_since.get(each, now) for each in machines - unwell}
         changes = self._changes(patients, accused, manual, machines, now)
-        return Verdicts(changes, unexplained, should_resign)
+        return Verdicts(changes, unexplained, should_resign, successor)
 
     def _changes(
         self,
@@ -130,6 +133,16 @@ def _implicate_coordinator(patients: Patients, links: Iterable[Link], machines: 
     """Return whether these links lead to the coordinator from several machines, and from at least half."""
     sources = {patients[each.source].machine for each in links if each.target == COORDINATOR}
     return len(sources) > 1 and not is_minority(sources, machines)
+
+
+def _successor(patients: Patients, found: Findings, machines: Collection[Machine]) -> int:
+    """Return a standby at which most machines, whose links to this one are broken, could open sessions."""
+    reached_by: defaultdict[int, set[Machine]] = defaultdict(set)
+    for patient in (patients[each.source] for each in found.broken if each.target == COORDINATOR):
+        for standby in patient.vitals.reachable_standbys:
+            reached_by[standby].add(patient.machine)
+    best = max(reached_by, key=lambda each: len(reached_by[each]), default=0)
+    return best if 2 * len(reached_by[best]) > len(machines) else 0
 
 
 def _fit_beside(

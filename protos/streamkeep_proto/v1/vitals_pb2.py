@@ -24,27 +24,27 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamkeep_proto/v1/vitals.proto\x12\rstreamkeep.v1\"v\n\x04\x45\x63ho\x12\x0f\n\x07padding\x18\x01 \x01(\x0c\x12#\n\x05route\x18\x02 \x01(\x0e\x32\x14.streamkeep.v1.Route\x12\x0e\n\x06lag_ms\x18\x03 \x01(\r\x12\x10\n\x08in_doubt\x18\x04 \x01(\x08\x12\x16\n\x0e\x63\x61nnot_connect\x18\x05 \x01(\x08\"\xa0\x01\n\x06Vitals\x12(\n\x05links\x18\x01 \x03(\x0b\x32\x19.streamkeep.v1.LinkVitals\x12\x0e\n\x06lag_ms\x18\x02 \x01(\r\x12(\n\x05\x64isks\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.DiskVitals\x12\x17\n\x0funresolved_name\x18\x04 \x01(\t\x12\x19\n\x11lacks_descriptors\x18\x05 \x01(\x08\"\xfc\x01\n\nLinkVitals\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12#\n\x05route\x18\x02 \x01(\x0e\x32\x14.streamkeep.v1.Route\x12\x12\n\nwaiting_ms\x18\x03 \x01(\r\x12\x0e\n\x06is_new\x18\x04 \x01(\x08\x12\x1a\n\x12record_port_closed\x18\x05 \x01(\x08\x12\x13\n\x0bwas_late_ms\x18\x06 \x01(\r\x12+\n\x07\x66\x61ilure\x18\x07 \x01(\x0e\x32\x1a.streamkeep.v1.LinkFailure\x12\x1c\n\x14old_connection_works\x18\x08 \x01(\x08\x12\x16\n\x0e\x62locks_traffic\x18\t \x01(\x08\"\x84\x01\n\nDiskVitals\x12\x14\n\x0c\x64irectory_id\x18\x01 \x01(\x0c\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x10\n\x08\x66lush_us\x18\x03 \x01(\r\x12\x17\n\x0flatest_flush_us\x18\x04 \x01(\r\x12\x16\n\x0eusual_flush_us\x18\x05 \x01(\r\x12\x0f\n\x07idle_ms\x18\x06 \x01(\r\"Q\n\x05\x44oubt\x12&\n\x04kind\x18\x01 \x01(\x0e\x32\x18.streamkeep.v1.DoubtKind\x12\x12\n\nbroker_ids\x18\x02 \x03(\x05\x12\x0c\n\x04text\x18\x03 \x01(\t*T\n\x05Route\x12\x15\n\x11ROUTE_UNSPECIFIED\x10\x00\x12\x10\n\x0cRECORD_ROUTE\x10\x01\x12\x0e\n\nCALL_ROUTE\x10\x02\x12\x12\n\x0eMETADATA_ROUTE\x10\x03*w\n\x0bLinkFailure\x12\x1c\n\x18LINK_FAILURE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bLINK_SILENT\x10\x01\x12\x10\n\x0cLINK_REFUSED\x10\x02\x12\x13\n\x0fLINK_UNRESOLVED\x10\x03\x12\x12\n\x0eLINK_UNTRUSTED\x10\x04*\xa2\x01\n\tDoubtKind\x12\x1a\n\x16\x44OUBT_KIND_UNSPECIFIED\x10\x00\x12\x11\n\rDOUBTFUL_LINK\x10\x01\x12\x11\n\rDOUBTFUL_DISK\x10\x02\x12\x16\n\x12\x43LOSED_RECORD_PORT\x10\x03\x12\x11\n\rABSENT_BROKER\x10\x04\x12\x14\n\x10UNRESOLVED_NAMES\x10\x05\x12\x12\n\x0eNO_DESCRIPTORS\x10\x06\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamkeep_proto/v1/vitals.proto\x12\rstreamkeep.v1\"v\n\x04\x45\x63ho\x12\x0f\n\x07padding\x18\x01 \x01(\x0c\x12#\n\x05route\x18\x02 \x01(\x0e\x32\x14.streamkeep.v1.Route\x12\x0e\n\x06lag_ms\x18\x03 \x01(\r\x12\x10\n\x08in_doubt\x18\x04 \x01(\x08\x12\x16\n\x0e\x63\x61nnot_connect\x18\x05 \x01(\x08\"\xbc\x01\n\x06Vitals\x12(\n\x05links\x18\x01 \x03(\x0b\x32\x19.streamkeep.v1.LinkVitals\x12\x0e\n\x06lag_ms\x18\x02 \x01(\r\x12(\n\x05\x64isks\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.DiskVitals\x12\x17\n\x0funresolved_name\x18\x04 \x01(\t\x12\x19\n\x11lacks_descriptors\x18\x05 \x01(\x08\x12\x1a\n\x12reachable_standbys\x18\x06 \x03(\x05\"\xfc\x01\n\nLinkVitals\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12#\n\x05route\x18\x02 \x01(\x0e\x32\x14.streamkeep.v1.Route\x12\x12\n\nwaiting_ms\x18\x03 \x01(\r\x12\x0e\n\x06is_new\x18\x04 \x01(\x08\x12\x1a\n\x12record_port_closed\x18\x05 \x01(\x08\x12\x13\n\x0bwas_late_ms\x18\x06 \x01(\r\x12+\n\x07\x66\x61ilure\x18\x07 \x01(\x0e\x32\x1a.streamkeep.v1.LinkFailure\x12\x1c\n\x14old_connection_works\x18\x08 \x01(\x08\x12\x16\n\x0e\x62locks_traffic\x18\t \x01(\x08\"\x84\x01\n\nDiskVitals\x12\x14\n\x0c\x64irectory_id\x18\x01 \x01(\x0c\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x10\n\x08\x66lush_us\x18\x03 \x01(\r\x12\x17\n\x0flatest_flush_us\x18\x04 \x01(\r\x12\x16\n\x0eusual_flush_us\x18\x05 \x01(\r\x12\x0f\n\x07idle_ms\x18\x06 \x01(\r\"Q\n\x05\x44oubt\x12&\n\x04kind\x18\x01 \x01(\x0e\x32\x18.streamkeep.v1.DoubtKind\x12\x12\n\nbroker_ids\x18\x02 \x03(\x05\x12\x0c\n\x04text\x18\x03 \x01(\t*T\n\x05Route\x12\x15\n\x11ROUTE_UNSPECIFIED\x10\x00\x12\x10\n\x0cRECORD_ROUTE\x10\x01\x12\x0e\n\nCALL_ROUTE\x10\x02\x12\x12\n\x0eMETADATA_ROUTE\x10\x03*w\n\x0bLinkFailure\x12\x1c\n\x18LINK_FAILURE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bLINK_SILENT\x10\x01\x12\x10\n\x0cLINK_REFUSED\x10\x02\x12\x13\n\x0fLINK_UNRESOLVED\x10\x03\x12\x12\n\x0eLINK_UNTRUSTED\x10\x04*\xa2\x01\n\tDoubtKind\x12\x1a\n\x16\x44OUBT_KIND_UNSPECIFIED\x10\x00\x12\x11\n\rDOUBTFUL_LINK\x10\x01\x12\x11\n\rDOUBTFUL_DISK\x10\x02\x12\x16\n\x12\x43LOSED_RECORD_PORT\x10\x03\x12\x11\n\rABSENT_BROKER\x10\x04\x12\x14\n\x10UNRESOLVED_NAMES\x10\x05\x12\x12\n\x0eNO_DESCRIPTORS\x10\x06\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamkeep_proto.v1.vitals_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ROUTE']._serialized_start=807
-  _globals['_ROUTE']._serialized_end=891
-  _globals['_LINKFAILURE']._serialized_start=893
-  _globals['_LINKFAILURE']._serialized_end=1012
-  _globals['_DOUBTKIND']._serialized_start=1015
-  _globals['_DOUBTKIND']._serialized_end=1177
+  _globals['_ROUTE']._serialized_start=835
+  _globals['_ROUTE']._serialized_end=919
+  _globals['_LINKFAILURE']._serialized_start=921
+  _globals['_LINKFAILURE']._serialized_end=1040
+  _globals['_DOUBTKIND']._serialized_start=1043
+  _globals['_DOUBTKIND']._serialized_end=1205
   _globals['_ECHO']._serialized_start=51
   _globals['_ECHO']._serialized_end=169
   _globals['_VITALS']._serialized_start=172
-  _globals['_VITALS']._serialized_end=332
-  _globals['_LINKVITALS']._serialized_start=335
-  _globals['_LINKVITALS']._serialized_end=587
-  _globals['_DISKVITALS']._serialized_start=590
-  _globals['_DISKVITALS']._serialized_end=722
-  _globals['_DOUBT']._serialized_start=724
-  _globals['_DOUBT']._serialized_end=805
+  _globals['_VITALS']._serialized_end=360
+  _globals['_LINKVITALS']._serialized_start=363
+  _globals['_LINKVITALS']._serialized_end=615
+  _globals['_DISKVITALS']._serialized_start=618
+  _globals['_DISKVITALS']._serialized_end=750
+  _globals['_DOUBT']._serialized_start=752
+  _globals['_DOUBT']._serialized_end=833
 # @@protoc_insertion_point(module_scope)

@@ -171,6 +171,7 @@ class Vitals(_message.Message):
     DISKS_FIELD_NUMBER: _builtins.int
     UNRESOLVED_NAME_FIELD_NUMBER: _builtins.int
     LACKS_DESCRIPTORS_FIELD_NUMBER: _builtins.int
+    REACHABLE_STANDBYS_FIELD_NUMBER: _builtins.int
     lag_ms: _builtins.int
     """By how much the last 20 timers of the broker's event loop were late, in total. They are 100 ms apart."""
     unresolved_name: _builtins.str
@@ -185,6 +186,10 @@ class Vitals(_message.Message):
     def disks(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskVitals]:
         """The log directories that have flushed recently."""
 
+    @_builtins.property
+    def reachable_standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """While the active coordinator takes no new connection from the broker: the ids of the other voters that do."""
+
     def __init__(
         self,
         *,
@@ -193,10 +198,11 @@ class Vitals(_message.Message):
         disks: _abc.Iterable[Global___DiskVitals] | None = ...,
         unresolved_name: _builtins.str = ...,
         lacks_descriptors: _builtins.bool = ...,
+        reachable_standbys: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "lacks_descriptors", b"lacks_descriptors", "lag_ms", b"lag_ms", "links", b"links", "unresolved_name", b"unresolved_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "lacks_descriptors", b"lacks_descriptors", "lag_ms", b"lag_ms", "links", b"links", "reachable_standbys", b"reachable_standbys", "unresolved_name", b"unresolved_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -60,6 +60,22 @@ def test_nothing_changes_while_no_server_can_connect_even_if_one_notices_first(c
     run_ward(story)
 
 
+@pytest.mark.parametrize("cause", ERRORS)
+@pytest.mark.parametrize("has_sound_standby", [True, False])
+def test_a_coordinator_that_takes_no_connections_hands_over_only_to_one_that_does(cause, has_sound_standby):
+    async def story(ward):
+        await ward.use("writes")
+        began, active = ward.now(), await ward.active()
+        sound = active % 3 + 1 if has_sound_standby else None
+        for number in ward.coordinators.keys() - {sound}:
+            fail_connects(ward, cause, to=f"coordinator-{number}")
+        await asyncio.sleep(RENEW_PROBES + PROMISED_S + 5)
+        assert await ward.active() == (sound if sound and ERRORS[cause] != NO_LOOKUP else active)
+        assert not ward.verdicts and not ward.pauses(began)
+
+    run_ward(story)
+
+
 def test_kafkas_clients_stay_without_coordinators_while_no_server_can_connect():
     async def story(ward):
         await ward.use("kafka")
