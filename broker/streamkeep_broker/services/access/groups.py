@@ -38,9 +38,10 @@ from streamkeep_common.authorization.terms import (
     TRANSACTIONAL_ID,
 )
 from streamkeep_common.errors import GroupLoadingError, StreamkeepError, to_proto
+from streamkeep_common.holds import settings_in_force
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams import UnaryMethod
-from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS
+from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS, share_queue_name
 from streamkeep_proto.v1.groups_pb2 import (
     AlterGroupConfigsRequest,
     AlterGroupConfigsResponse,
@@ -134,10 +135,26 @@ async def _commit_offsets(
     return response
 
 
+def _serves_retention(host: GroupHost, request: FetchOffsetsRequest) -> bool:
+    """Return whether each group is asked only about topics that name it in `retain_for`."""
+
+    def is_named(group: str, topic_id: bytes) -> bool:
+        topic = host.topics.image.topics.get(topic_id)
+        return topic is not None and any(
+            group in (name, share_queue_name(name, topic.name))
+            for name in settings_in_force(topic).retain_for
+        )
+
+    return all(
+        each.topics and all(is_named(each.group, topic.topic_id) for topic in each.topics)
+        for each in request.groups
+    )
+
+
 async def _fetch_offsets(
     host: GroupHost, caller: Caller, request: FetchOffsetsRequest, proceed: Proceed
 ) -> Any:
-    if caller.info.is_broker:  # for `retain_for`
+    if caller.info.is_broker and _serves_retention(host, request):
         return await proceed(request)
     guard = each_item(
         methods.FETCH_OFFSETS,
