@@ -33,6 +33,9 @@ TIMEOUT_S: Final = 2.0
 REFRESH_S: Final = 15.0
 """How often the name of a server is looked up while nothing dials it."""
 
+_LOCAL_SCHEMES: Final = ("unix", "unix-abstract")
+"""In gRPC's addresses of Unix sockets, these stand in the place of the host."""
+
 
 class UnresolvedError(OSError):
     """A name does not resolve."""
@@ -51,7 +54,7 @@ def host_of(address: str) -> str:
 
 
 def needs_name_server(host: str) -> bool:
-    return not (_is_ip(host) or host.rpartition(".")[2] == "localhost")
+    return not (_is_ip(host) or host in _LOCAL_SCHEMES or host.rpartition(".")[2] == "localhost")
 
 
 def _is_ip(host: str) -> bool:
