@@ -27,6 +27,7 @@ NEED_NO_DRILL = {
     ("docs/operations/defaults.md", "Topic defaults"): "sets a default, as every shop does",
     ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
     (UPGRADING, "From 0.4.0"): "refers to the upgrade",
+    (RUNBOOK, "Only clients cannot reach a broker"): "moves only leadership",
     (RUNBOOK, "A broker is set aside"): "moves no data; tests/trials/network runs it",
     ("docs/operations/partial-failures.md", "Seeing it"): "only looks",
     ("docs/operations/partial-failures.md", "Stepping in"): "moves only leadership",
