@@ -124,12 +124,19 @@ class Case:
         (self._folder / "events").touch()
         if self._gateway:
             self._gateway.wait_until_ready()
-        self._publish(3 if (self._example, self._handler) == ("read", "slow") else 6)
+        # A member cannot give up a partition whose records it holds, so it must block in one that it keeps.
+        blocks_a_partition = (self._example, self._handler) == ("consume", "blocks")
+        if blocks_a_partition:
+            self._publish(2 * WINDOWS["consume"], partitions=1)
+        else:
+            self._publish(3 if (self._example, self._handler) == ("read", "slow") else 6)
         with ExitStack() as stack:
             first = self._start(stack, "first", self._handler)
             self._wait(lambda: self._values("began"), "the first record")
             self.has_begun.set()
             self._wait(lambda: self._values("troubled", "first"), "the trouble")
+            if blocks_a_partition:
+                self._publish(6)
             began_s, waited = time.perf_counter(), ""
             if self._handler.startswith("SIG"):
                 self._interrupt(first)
@@ -165,8 +172,8 @@ class Case:
         self._members.append(stack.enter_context(Program(self._folder, member, *command, **variables)))
         return self._members[-1]
 
-    def _publish(self, count):
-        for partition in range(PARTITIONS):
+    def _publish(self, count, partitions=PARTITIONS):
+        for partition in range(partitions):
             values = [f"{partition}:{len(self._sent) + n}" for n in range(count)]
             self._producer.send_many(self.name, [each.encode() for each in values], partition=partition)
             self._sent += values
