@@ -124,10 +124,10 @@ class Case:
         (self._folder / "events").touch()
         if self._gateway:
             self._gateway.wait_until_ready()
-        # A member cannot give up a partition whose records it holds, so it must block in one that it keeps.
+        # A member cannot give up a partition whose records it holds, so its window must not span two.
         blocks_a_partition = (self._example, self._handler) == ("consume", "blocks")
         if blocks_a_partition:
-            self._publish(2 * WINDOWS["consume"], partitions=1)
+            self._publish(2 * WINDOWS["consume"], partitions=[PARTITIONS - 1])
         else:
             self._publish(3 if (self._example, self._handler) == ("read", "slow") else 6)
         with ExitStack() as stack:
@@ -172,8 +172,8 @@ class Case:
         self._members.append(stack.enter_context(Program(self._folder, member, *command, **variables)))
         return self._members[-1]
 
-    def _publish(self, count, partitions=PARTITIONS):
-        for partition in range(partitions):
+    def _publish(self, count, partitions=range(PARTITIONS)):
+        for partition in partitions:
             values = [f"{partition}:{len(self._sent) + n}" for n in range(count)]
             self._producer.send_many(self.name, [each.encode() for each in values], partition=partition)
             self._sent += values
