@@ -9,10 +9,19 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from streamkeep_common.image import TopicImage
-from streamkeep_common.settings.topic import TopicSettings
+from streamkeep_common.settings.topic import TopicSettings, retained_for
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY, HOLD_RESTORE, TOPIC_WRITABLE, DeletionHold
+from streamkeep_proto.v1.metadata_pb2 import (
+    HOLD_REBUILD,
+    HOLD_RECOVERY,
+    HOLD_RESTORE,
+    TOPIC_WRITABLE,
+    DeletionHold,
+)
+
+SETTINGS_IN_DOUBT = (HOLD_RECOVERY, HOLD_REBUILD)
+"""The causes of a hold that may have lost or outdated the topic's settings."""
 
 
 def settings_in_force(topic: TopicImage) -> TopicSettings:
@@ -23,6 +32,12 @@ def settings_in_force(topic: TopicImage) -> TopicSettings:
 def stops_compaction(hold: DeletionHold | None) -> bool:
     """Only a recovery can bring back a cleanup policy that was given up before the records were written."""
     return hold is not None and hold.cause == HOLD_RECOVERY
+
+
+def may_retain_for(topic: TopicImage, group: str) -> bool:
+    """Return whether the topic's `retain_for` names the group, or might have before settings were lost."""
+    is_in_doubt = topic.hold is not None and topic.hold.cause in SETTINGS_IN_DOUBT
+    return is_in_doubt or group in retained_for(topic.settings)
 
 
 def ends_hold(change: AlterTopicSettings, overrides: Collection[str]) -> bool:

@@ -33,11 +33,11 @@ from streamkeep_common.errors import (
     UnstableOffsetsError,
     to_proto,
 )
+from streamkeep_common.holds import may_retain_for
 from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
-from streamkeep_common.settings.topic import retained_for
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
@@ -214,7 +214,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     An offset can expire only if no member reads its topic. Its retention period starts at its commit or when
     the group became empty, whichever is later. Offsets of deleted topics expire immediately. The group itself
     expires once it has been empty for the retention period and has no offsets left. Work queues and
-    share groups never expire, nor do offsets in a topic whose `retain_for` names the group.
+    share groups never expire, nor do offsets in a topic whose `retain_for` may name the group.
     """
     since_ms = group.record.empty_since_ms
     read = {*read_topics(group, topics), *_retaining_topics(group, topics.image)}
@@ -237,7 +237,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
 
 def _retaining_topics(group: Group, image: ClusterImage) -> Iterator[bytes]:
     for topic_id in {each for each, _ in group.offsets}:
-        if topic_id in image.topics and group.name in retained_for(image.topics[topic_id].settings):
+        if topic_id in image.topics and may_retain_for(image.topics[topic_id], group.name):
             yield topic_id
 
 

@@ -9,7 +9,7 @@ from streamkeep.backup.reports import BackupError, BackupInfo
 from streamkeep.mirror.durability import Durability, weakenings
 from streamkeep.mirror.planning import settings_in
 from streamkeep_common.findings import Finding, listed
-from streamkeep_common.holds import hold_of
+from streamkeep_common.holds import SETTINGS_IN_DOUBT, hold_of
 from streamkeep_common.mirroring import LOCAL_SETTINGS, RESTORE_LINK_PREFIX, is_being_restored
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
 from streamkeep_common.settings.topic import TIER_SETTINGS, TopicSettings, retained_for
@@ -18,17 +18,12 @@ from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_RESTART,
-    HOLD_REBUILD,
-    HOLD_RECOVERY,
     TOPIC_FROZEN,
     TOPIC_MIRROR,
     TOPIC_WRITABLE,
     HeldRetention,
 )
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
-
-_UNCHECKED = (HOLD_RECOVERY, HOLD_REBUILD)
-"""The holds that a restore carries over, because nobody had checked the settings in the backup."""
 
 
 def link_name(backup: BackupInfo, *, latest: bool) -> str:
@@ -118,7 +113,7 @@ def new_topic(
     topic.kafka_configs.update(
         {key: it for key, it in saved.kafka_configs.items() if key not in TOPIC_CONFIGS}
     )
-    if saved.hold_cause in _UNCHECKED:
+    if saved.hold_cause in SETTINGS_IN_DOUBT:
         topic.deletion_hold.cause = saved.hold_cause
     mirror = topic.mirror
     mirror.state, mirror.link, mirror.generation = TOPIC_MIRROR, link, saved.generation
@@ -169,7 +164,7 @@ def topic_findings(
         left = LOCAL_SETTINGS - TIER_SETTINGS if is_tiered else LOCAL_SETTINGS - {"tier"}
         for key in sorted(left.intersection(saved.settings)):
             yield findings.SETTING_LEFT(topic=name, item=key, value=saved.settings[key])
-        if saved.hold_cause in _UNCHECKED:
+        if saved.hold_cause in SETTINGS_IN_DOUBT:
             yield findings.SETTINGS_UNCHECKED(topic=name)
         if name != source:
             yield findings.RENAMED(topic=name)

@@ -13,7 +13,7 @@ from streamkeep_broker.services.groups import GroupsService
 from streamkeep_broker.tier.commits import Commits
 from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
-from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY
+from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, HOLD_RECOVERY, HOLD_RESTORE
 from tests.simulated.cluster.test_usage_metrics import scrape
 from tests.simulator.retention import story
 from tests.simulator.seeds import seeds
@@ -182,6 +182,21 @@ async def test_a_groups_offsets_expire_except_in_the_topics_that_name_it(world):
         await world.commit(0, place=place)
     await asyncio.sleep(65)
     assert list((await world.admin.list_group_offsets(["g"]))["g"]) == [T]
+
+
+@simulated(offset_retention_ms="60s")
+async def test_no_offset_expires_while_the_names_may_have_been_lost(world):
+    for name, cause in {
+        "rebuilt": HOLD_REBUILD,
+        "recovered": HOLD_RECOVERY,
+        "restored": HOLD_RESTORE,
+    }.items():
+        await world.admin.create_topic(name, partitions=1)
+        held = AlterTopicSettings(name=name, deletion_hold={"cause": cause})
+        await world.admin.alter_settings_of_topics([held])
+        await world.commit(0, place=(name, 0))
+    await asyncio.sleep(65)
+    assert set((await world.admin.list_group_offsets(["g"]))["g"]) == {("rebuilt", 0), ("recovered", 0)}
 
 
 @simulated()

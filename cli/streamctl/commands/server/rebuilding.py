@@ -236,7 +236,7 @@ def _write(rebuilt: Rebuilt, path: Path, coordinator_id: int, address: str) -> N
     note(
         f"Coordinator {coordinator_id} is the only one of cluster {rebuilt.cluster_id} in epoch "
         f"{rebuilt.cluster_epoch}. Start it and the brokers. Create the users and ACLs again first, since a "
-        "link copies the ACLs as soon as the settings are back. Then set each topic's cleanup policy, next "
-        "the lost defaults with `streamctl cluster defaults`, and only then each topic's retention. Finally "
-        "end the remaining holds on deletion with `streamctl backup apply-retention`."
+        "link copies the ACLs as soon as the settings are back. Then set each topic's cleanup policy and "
+        "retain_for, next the lost defaults with `streamctl cluster defaults`, and only then each topic's "
+        "retention. Finally end the remaining holds on deletion with `streamctl backup apply-retention`."
     )

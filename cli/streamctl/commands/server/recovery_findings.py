@@ -30,8 +30,8 @@ DELETION_HELD: Final = Kind(
     "deletion-held",
     Severity.WARNING,
     "This log may have outdated settings, so retention and compaction are suspended, and the disks keep "
-    "filling. Once the cluster runs, check its defaults and each topic's cleanup policy and retention. Then "
-    "run `streamctl backup apply-retention`.",
+    "filling. Once the cluster runs, check its defaults and each topic's cleanup policy, retention and "
+    "retain_for. Then run `streamctl backup apply-retention`.",
 )
 DELETION_NOT_HELD: Final = Kind(
     "deletion-not-held",
