@@ -180,23 +180,23 @@ async def test_a_groups_offsets_expire_except_in_the_topics_that_name_it(world):
     await world.admin.create_topic("other", partitions=1)
     for place in (T, ("other", 0)):
         await world.commit(0, place=place)
-    await asyncio.sleep(65)
-    assert list((await world.admin.list_group_offsets(["g"]))["g"]) == [T]
+    while ("other", 0) in (kept := (await world.admin.list_group_offsets(["g"]))["g"]):
+        await asyncio.sleep(5)
+    assert list(kept) == [T]
 
 
+@patch("streamkeep_broker.groups.host.EXPIRY_S", 2.0)
 @simulated(offset_retention_ms="60s")
 async def test_no_offset_expires_while_the_names_may_have_been_lost(world):
-    for name, cause in {
-        "rebuilt": HOLD_REBUILD,
-        "recovered": HOLD_RECOVERY,
-        "restored": HOLD_RESTORE,
-    }.items():
+    causes = {"rebuilt": HOLD_REBUILD, "recovered": HOLD_RECOVERY, "restored": HOLD_RESTORE}
+    for name, cause in causes.items():
         await world.admin.create_topic(name, partitions=1)
         held = AlterTopicSettings(name=name, deletion_hold={"cause": cause})
         await world.admin.alter_settings_of_topics([held])
         await world.commit(0, place=(name, 0))
-    await asyncio.sleep(65)
-    assert set((await world.admin.list_group_offsets(["g"]))["g"]) == {("rebuilt", 0), ("recovered", 0)}
+    while ("restored", 0) in (kept := (await world.admin.list_group_offsets(["g"]))["g"]):
+        await asyncio.sleep(5)
+    assert set(kept) == {("rebuilt", 0), ("recovered", 0)}
 
 
 @simulated()
