@@ -196,3 +196,19 @@ def test_retries_get_every_record_past_an_unreliable_service(cluster, topic):
     app.stream(topic, value=int).map_async(unreliable, retries=10).to(f"{topic}-out")
     assert app.run(cluster.bootstrap, until="end").retried == 10
     assert written(cluster, topic) == list(range(500))
+
+
+def test_steps_that_make_one_call_at_a_time_can_share_a_connection(cluster, topic):
+    connection = asyncio.Lock()
+
+    async def query(value):
+        assert not connection.locked(), "another operation is in progress"
+        async with connection:
+            return await asyncio.sleep(0.002, value)
+
+    send_numbers(cluster, topic, range(20))
+    app = App(topic)
+    first = app.stream(topic, value=int).map_async(query, concurrency=1)
+    first.map_async(query, concurrency=1).to(f"{topic}-out")
+    app.run(cluster.bootstrap, until="end")
+    assert written(cluster, topic) == list(range(20))

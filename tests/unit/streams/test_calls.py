@@ -2,11 +2,14 @@
 
 import asyncio
 from collections import Counter
+from contextlib import closing
 from itertools import count
 
 import pytest
 
-from streamkeep.streams import App, ProcessingError
+from streamkeep.streams import App, Metrics, ProcessingError
+from streamkeep.streams.async_calls import AsyncCalls
+from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.runtime.turns import Turns
 
@@ -58,3 +61,23 @@ def test_a_repartition_topic_is_drained_before_more_input_is_read():
         turns.set_tasks(run.tasks.values())
         assert not turns.run(1)
         assert order == ["x", "x", "x", 1, 2, 3, "x"]
+
+
+@pytest.mark.parametrize(("timeout_ms", "own_timeout_s"), [(60_000, None), (None, 60)])
+def test_a_call_does_not_time_out_while_another_function_blocks_it(monkeypatch, timeout_ms, own_timeout_s):
+    now_s, answer = 0, asyncio.Event()
+    monkeypatch.setattr(asyncio.BaseEventLoop, "time", lambda _loop: now_s)
+
+    async def call(event):
+        async with asyncio.timeout(own_timeout_s):
+            return await event.wait()
+
+    calls = Calls(CallPolicy(call, 2, timeout_ms=timeout_ms), [answer, asyncio.Event()])
+    with closing(AsyncCalls(Metrics())) as caller:
+        caller.start(calls)
+        for turn in range(1_000):
+            caller.wait(0)
+            now_s += 3_600
+            if turn == 3:
+                answer.set()
+    assert calls.results == [True, None] and isinstance(calls.errors[1], TimeoutError)
