@@ -7,11 +7,13 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, make_dataclass
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
 
 from streamkeep import Client
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.blocking import Admin, Consumer, Producer
 from streamkeep.streams import App, ProcessingError, TopologyError, count, hopping, session, total, tumbling
 from streamkeep.streams.runtime.registry import Registry
@@ -229,7 +231,7 @@ def test_a_new_join_of_tables_writes_each_result_once(shop, on):
 
 
 @pytest.mark.parametrize("on", [None, chr])
-def test_a_step_after_a_reset_join_counts_no_row_twice(shop, on):
+def test_a_step_after_a_reset_join_counts_no_row_twice(shop, on, caplog):
     def version(shop):
         orders, customers = tables(shop)
         orders.join(customers, pair, on=on, name="j").changes().count().to(shop.out)
@@ -242,6 +244,7 @@ def test_a_step_after_a_reset_join_counts_no_row_twice(shop, on):
     shop.send("customers", a=2)
     shop.run(version)
     assert dict(shop.read()) == {"a": 2}
+    assert ("starts empty" if on else "gets only the later changes of 'j'") in caplog.text
 
 
 @pytest.mark.parametrize("on", [None, chr])
@@ -423,3 +426,28 @@ def test_a_reset_to_a_time_repeats_exactly_the_whole_windows(shop, windows, firs
     shop.run(lambda it: version(it, it.other), finish=False)
     shop.run(lambda it: version(it, it.other))
     assert shop.read("other") == [it for it in shop.read() if it[1]["start_ms"] >= first] != []
+
+
+@pytest.mark.parametrize("call", ["delete_topic", "delete_groups"])
+def test_an_interrupted_reset_to_a_time_must_be_repeated(shop, monkeypatch, call):
+    def version(shop):
+        shop.orders().to(shop.out)
+
+    shop.send("orders", 10, a=1)
+    shop.send("orders", 30, a=2)
+    shop.run(version)
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterAdmin, call, Mock(side_effect=ConnectionError))
+        with pytest.raises(ConnectionError):
+            shop.reset(since_ms=25)
+    with pytest.raises(TopologyError, match=r"--to-datetime 1970-01-01T00:00:00\.025Z"):
+        shop.run(version)
+    shop.reset(since_ms=25)
+    shop.run(version)
+    assert shop.read() == [("a", 1), ("a", 2), ("a", 2)]
+
+
+def test_a_new_window_step_says_that_its_corrections_are_partial(shop, caplog):
+    shop.run(Shop.orders)
+    shop.run(lambda it: it.orders().window(tumbling("1h"), allowed_lateness="1d").count())
+    assert "corrections of earlier windows" in caplog.text

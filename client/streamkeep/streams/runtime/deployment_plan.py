@@ -16,7 +16,7 @@ from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About, about, changed_steps, check_compatible, successor
-from streamkeep.streams.topology.changes import Change, describe_changes
+from streamkeep.streams.topology.changes import Change, describe_changes, time_text
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep_common.seams.clock import Clock
@@ -72,6 +72,7 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
     if stored is None:
         await _check_never_ran(admin, registry, graph)
     else:
+        _check_reset_ended(graph.app, stored)
         records = StoredRecords(client, graph.app, existing)
         baseline = await records.baseline(stored, current)
         deleted = [topic for topic in recorded if topic not in existing]
@@ -139,6 +140,15 @@ async def _check_offsets(client: Client, plan: Plan) -> None:
         why = state_marks.differs_from_copies(offsets, await copies.read(inputs))
         if why := why or await marks.begin(spec, offsets, ends):
             raise state_marks.separation_error(app, why)
+
+
+def _check_reset_ended(app: str, stored: About) -> None:
+    if stored.reprocessing is not None and not stored.reprocessing.is_prepared:
+        raise TopologyError(
+            f"the reset of application '{app}' has not finished",
+            advice=f"If it was interrupted, run `streamctl streams reset {app} "
+            f"--to-datetime {time_text(stored.reprocessing.since_ms)} --accept-empty`.",
+        )
 
 
 async def _check_never_ran(admin: ClusterAdmin, registry: Registry, graph: Graph) -> None:

@@ -128,13 +128,16 @@ class Registry:
             topics.append(offsets_topic(self.app))
         await self._check_none_hidden(topics)
         if not validate_only:
-            await self.delete_topics(topics)
             if steps:
+                await self.delete_topics(topics)
                 kept = {topic: each for topic, each in about.internal.items() if topic not in topics}
                 replaced = {step: each for step, each in about.replaced.items() if step not in steps}
                 await self.record(replace(about, internal=kept, replaced=replaced))
+            elif since_ms is not None:
+                await self._reset_to_time(about, topics, since_ms)
             else:
-                await self._start_over(about, since_ms)
+                await self._delete_progress(topics)
+                await self._admin.delete_topic(self.topic)
         return topics if steps or since_ms is not None else [*topics, self.topic]
 
     async def delete_topics(self, topics: Sequence[str]) -> None:
@@ -142,21 +145,18 @@ class Registry:
             with suppress(UnknownTopicError):
                 await self._admin.delete_topic(topic)
 
-    async def _start_over(self, about: About, since_ms: int | None) -> None:
-        if since_ms is not None:
-            own = [topic for topic in stream_topics(about) if topic in about.sinks]
-            records = StoredRecords(self._client, self.app, await partition_counts(self._admin, own))
-            ends = {topic: await records.ends(topic) for topic in own}
-            about = replace(about, reprocessing=Reprocessing(since_ms, about.sources, ends))
-            await self.record(
-                about
-            )  # Before the offsets go, or a stateless application could read everything.
+    async def _reset_to_time(self, about: About, topics: Sequence[str], since_ms: int) -> None:
+        own = [topic for topic in stream_topics(about) if topic in about.sinks]
+        records = StoredRecords(self._client, self.app, await partition_counts(self._admin, own))
+        plan = Reprocessing(since_ms, about.sources, {topic: await records.ends(topic) for topic in own})
+        await self.record(replace(about, reprocessing=replace(plan, is_prepared=False)))
+        await self._delete_progress(topics)
+        await self.record(replace(about, internal={}, replaced={}, reprocessing=plan))
+
+    async def _delete_progress(self, topics: Sequence[str]) -> None:
+        await self.delete_topics(topics)
         with suppress(UnknownGroupError):
             (await self._admin.delete_groups([self.app])).values_or_raise()
-        if since_ms is None:
-            await self._admin.delete_topic(self.topic)
-        else:
-            await self.record(replace(about, internal={}, replaced={}))
 
     async def _read(self, key: bytes) -> bytes | None:
         try:

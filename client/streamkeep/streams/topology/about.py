@@ -82,6 +82,8 @@ class Reprocessing(Struct):
     """The ends of the streams that it both writes and reads. What lies before them is an earlier result."""
     is_pending: bool = True
     """Whether it has not been started since."""
+    is_prepared: bool = True
+    """False until the reset has deleted the state and the offsets."""
 
 
 class About(Struct):

@@ -36,7 +36,32 @@ def describe_changes(
             changes += _additions(stored.internal[step.topic], new)
         elif not is_reset or new.kind == "other":
             changes += _new_step(step)
+    if not is_reset:
+        changes += _unfilled_readers(layout, stored)
     return [*changes, *_stale_outputs(layout, stored, existing)]
+
+
+def _unfilled_readers(layout: Layout, stored: About) -> Iterator[Change]:
+    """The rows with which a join of tables is filled do not reach the streams that might count them twice."""
+    for step in layout.graph.steps:
+        if step.role is Role.SINK and step.topic in stored.sinks:
+            name = f"topic '{step.topic}'"
+        elif step.role in STATEFUL and step.topic in stored.internal:
+            name = f"step '{step.name}'"
+        else:
+            continue
+        streams = (each for each in step.inputs if not each.is_table)
+        for join in dict.fromkeys(it for each in streams for it in _feeding_table_joins(each)):
+            if join.topic not in stored.internal:
+                yield Change(f"{name} gets only the later changes of '{join.name}'", is_exact=False)
+
+
+def _feeding_table_joins(step: Step) -> Iterator[Step]:
+    if step.role is Role.TABLE_JOIN:
+        yield step
+    if step.role is Role.TABLE_JOIN or step.role not in STATEFUL:
+        for each in step.inputs:
+            yield from _feeding_table_joins(each)
 
 
 def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> Iterator[Change]:
@@ -85,7 +110,10 @@ def _new_step(step: Step) -> Iterator[Change]:
         if step.is_table:
             yield Change(f"{name} is filled from the rows of its tables, and writes their results")
     elif step.role is not Role.ORDER:
-        yield Change(f"{name} starts empty, so its results lack the earlier records", is_exact=False)
+        text = f"{name} starts empty, so its results lack the earlier records"
+        if step.role is Role.WINDOW and step.config.window.lateness_ms:
+            text += ", as do any corrections of earlier windows"
+        yield Change(text, is_exact=False)
 
 
 def _additions(old: InternalTopic, new: InternalTopic) -> Iterator[Change]:
