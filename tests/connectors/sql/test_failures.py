@@ -83,12 +83,15 @@ async def test_what_only_postgresql_refuses_is_a_dead_letter(delivery, db):
     assert len(delivery.dead_letters()) == 4
 
 
-async def test_a_backlog_is_written_in_parts_that_fit_the_statement_timeout(delivery, db):
+@pytest.mark.parametrize("timeout", ["statement_timeout", "transaction_timeout"])
+async def test_a_backlog_is_written_in_parts_that_fit_the_timeout(delivery, db, timeout):
+    if timeout == "transaction_timeout" and db.version < 17:
+        pytest.skip("transaction_timeout needs PostgreSQL 17")
     db.sql(
         "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.001); "
         "return new; end'",
         "create trigger slow before insert on items for each row execute function slow()",
-        f"alter database {db.name} set statement_timeout = '1s'",
+        f"alter database {db.name} set {timeout} = '1s'",
     )
     await delivery.run(*((number, {"name": "a"}) for number in range(1_500)))
     assert len(delivery.rows()) == 1_500

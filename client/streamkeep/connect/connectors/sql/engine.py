@@ -25,7 +25,8 @@ _TRANSACTION_SETTINGS = {
 # The SQLSTATEs that a single row can cause: bad data, a constraint, a view's check option, a value too large
 # for an index, and RAISE in a trigger.
 _ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
-_STATEMENT_TIMEOUT = "57014"
+# Those of statement_timeout and transaction_timeout.
+_TIMEOUT_SQLSTATES = ("57014", "25P04")
 
 
 def create_engine(text: str, policy: Policy) -> sa.Engine:
@@ -85,8 +86,16 @@ def translated_errors() -> Iterator[None]:
             and LOGIN_REFUSED.search(str(cause))
         ):
             raise Refused(f"cannot log in to the database; check url: {cause}") from error
-        kind = TooSlow if getattr(cause, "sqlstate", None) == _STATEMENT_TIMEOUT else Unavailable
-        raise kind(f"the database failed: {cause}") from error
+        if timeout := _timeout_behind(error):
+            raise TooSlow(f"the database failed: {timeout}") from error
+        raise Unavailable(f"the database failed: {cause}") from error
+
+
+def _timeout_behind(error: BaseException | None) -> BaseException | None:
+    """transaction_timeout closes the connection, so the error of the rollback can hide it."""
+    while error is not None and getattr(error, "sqlstate", None) not in _TIMEOUT_SQLSTATES:
+        error = error.__context__
+    return error
 
 
 @contextmanager
