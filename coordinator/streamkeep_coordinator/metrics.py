@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.set_aside import is_manual
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_coordinator.consensus import Consensus, QuorumControl
 from streamkeep_coordinator.metadata.health import HealthCounter
 from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind
 from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
-from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, MANUAL, SLOW_DISK
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
 from streamkeep_proto.v1.vitals_pb2 import (
     CLOSED_RECORD_PORT,
@@ -23,7 +24,7 @@ from streamkeep_proto.v1.vitals_pb2 import (
 
 COMMIT_BUCKETS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 
-_CAUSES = {BROKEN_LINK: "broken_link", SLOW_DISK: "slow_disk", MANUAL: "manual"}
+_CAUSES = {BROKEN_LINK: "broken_link", SLOW_DISK: "slow_disk"}
 _DOUBTS = {
     DOUBTFUL_LINK: "broken_link",
     DOUBTFUL_DISK: "slow_disk",
@@ -121,6 +122,7 @@ class CoordinatorMetrics:
                 for cause, name in _CAUSES.items():
                     is_aside = broker.set_aside is not None and broker.set_aside.cause == cause
                     aside.labels(str(broker_id), name).set(is_aside)
+                aside.labels(str(broker_id), "manual").set(is_manual(broker.set_aside))
             for kind, name in _DOUBTS.items():
                 doubted.labels(name).set(sum(each.kind == kind for each in doubts()))
 

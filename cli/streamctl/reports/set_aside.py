@@ -40,15 +40,13 @@ def mark_fields(broker: BrokerInfo) -> dict[str, object]:
     from streamkeep_proto.v1.metadata_pb2 import SetAsideCause
 
     mark = broker.set_aside
-    cause = SetAsideCause.Name(mark.cause).lower().replace("_", "-")
+    cause = "manual" if mark.manual else SetAsideCause.Name(mark.cause).lower().replace("_", "-")
     return {"id": broker.broker_id, "cause": cause, "reason": mark.reason, "since_ms": mark.since_ms}
 
 
 def mark_text(broker: BrokerInfo) -> str:
     """Say why a broker is set aside, on which machine, and when it returns."""
-    from streamkeep_proto.v1.metadata_pb2 import MANUAL
-
-    if broker.set_aside.cause == MANUAL:
+    if broker.set_aside.manual:
         return f"{SET_ASIDE} by hand, until `streamctl broker take-back {broker.broker_id}`"
     mark, machine = broker.set_aside, broker.address.rpartition(":")[0]
     hold = seconds_text(mark.hold_ms / 1_000)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sized
 
 from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage
-from streamkeep_proto.v1.metadata_pb2 import MANUAL, SLOW_DISK, SetAside
+from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK, SetAside
 
 LATE_S = 1.0
 """A probe's answer is late after this long, beyond what the lag at both ends explains."""
@@ -33,7 +33,7 @@ def is_minority(some: Sized, machines: Sized) -> bool:
 
 def is_manual(mark: SetAside | None) -> bool:
     """Return whether an operator has set the broker aside, which no verdict overrules."""
-    return mark is not None and mark.cause == MANUAL
+    return mark is not None and mark.manual
 
 
 def yields_leadership(
@@ -67,7 +67,8 @@ def is_spared(
     ]
     if len(others) < max(required, LEAST_COPIES) or _completes_move(brokers, partition, broker_id, in_sync):
         return False
-    return mark.cause not in (SLOW_DISK, MANUAL) or not _is_only_copy_elsewhere(broker, others)
+    can_keep_up = mark.cause == SLOW_DISK or mark.manual
+    return not (can_keep_up and _is_only_copy_elsewhere(broker, others))
 
 
 def _is_aside(brokers: Mapping[int, BrokerImage], broker_id: int) -> bool:

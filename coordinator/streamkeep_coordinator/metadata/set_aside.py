@@ -14,13 +14,7 @@ from streamkeep_coordinator.metadata.leadership.reelection import reelect_partit
 from streamkeep_coordinator.metadata.limits import MAX_BROKERS
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import AlterSetAsideRequest, AlterSetAsideResponse
-from streamkeep_proto.v1.metadata_pb2 import (
-    MANUAL,
-    BrokerRecord,
-    MetadataRecord,
-    SetAside,
-    SetAsideSwitchRecord,
-)
+from streamkeep_proto.v1.metadata_pb2 import BrokerRecord, MetadataRecord, SetAside, SetAsideSwitchRecord
 
 
 def mark_broker(
@@ -103,7 +97,7 @@ def _set_aside_by_hand(
     if new:
         _check_minority(image, machines, leaving)
     for broker_id in new:  # all of them before any election, so that no shard takes over from another
-        mark = SetAside(cause=MANUAL, reason="an operator asked for it", since_ms=now_ms)
+        mark = SetAside(manual=True, reason="an operator asked for it, and must take it back", since_ms=now_ms)
         if (earlier := image.brokers[broker_id].set_aside) is not None:
             mark.stands_in_for[:] = earlier.stands_in_for
         _write_mark(draft, broker_id, mark)

@@ -30,25 +30,21 @@ class _SetAsideCause:
 class _SetAsideCauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SetAsideCause.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     SET_ASIDE_CAUSE_UNSPECIFIED: _SetAsideCause.ValueType  # 0
-    """Never sent."""
+    """The mark is manual, so the cluster does not know."""
     BROKEN_LINK: _SetAsideCause.ValueType  # 1
     """Its machine does not reach another server, or is not reached."""
     SLOW_DISK: _SetAsideCause.ValueType  # 2
     """A disk of its machine has become far slower than those of the others."""
-    MANUAL: _SetAsideCause.ValueType  # 3
-    """An operator has asked for it, and only an operator takes it back. From feature level 22 on."""
 
 class SetAsideCause(_SetAsideCause, metaclass=_SetAsideCauseEnumTypeWrapper):
-    """Why a broker is set aside."""
+    """Why a broker is set aside. Add no value: streamctl 0.5.0 fails on one that it does not know."""
 
 SET_ASIDE_CAUSE_UNSPECIFIED: SetAsideCause.ValueType  # 0
-"""Never sent."""
+"""The mark is manual, so the cluster does not know."""
 BROKEN_LINK: SetAsideCause.ValueType  # 1
 """Its machine does not reach another server, or is not reached."""
 SLOW_DISK: SetAsideCause.ValueType  # 2
 """A disk of its machine has become far slower than those of the others."""
-MANUAL: SetAsideCause.ValueType  # 3
-"""An operator has asked for it, and only an operator takes it back. From feature level 22 on."""
 Global___SetAsideCause: _TypeAlias = SetAsideCause  # noqa: Y015
 
 class _TopicState:
@@ -680,6 +676,7 @@ class SetAside(_message.Message):
     SINCE_MS_FIELD_NUMBER: _builtins.int
     HOLD_MS_FIELD_NUMBER: _builtins.int
     STANDS_IN_FOR_FIELD_NUMBER: _builtins.int
+    MANUAL_FIELD_NUMBER: _builtins.int
     cause: Global___SetAsideCause.ValueType
     """What is wrong."""
     reason: _builtins.str
@@ -687,7 +684,9 @@ class SetAside(_message.Message):
     since_ms: _builtins.int
     """The time of the verdict, in ms since 1970-01-01 UTC."""
     hold_ms: _builtins.int
-    """How long the machine must be well before it returns; 0 if the cause is MANUAL."""
+    """How long the machine must be well before it returns; 0 if the mark is manual."""
+    manual: _builtins.bool
+    """An operator has asked for it, and only an operator takes it back. From feature level 22 on."""
     @_builtins.property
     def stands_in_for(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Brokers that are about to stop. This one rejoins the ISRs that would be too small without them."""
@@ -700,10 +699,11 @@ class SetAside(_message.Message):
         since_ms: _builtins.int = ...,
         hold_ms: _builtins.int = ...,
         stands_in_for: _abc.Iterable[_builtins.int] | None = ...,
+        manual: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "hold_ms", b"hold_ms", "reason", b"reason", "since_ms", b"since_ms", "stands_in_for", b"stands_in_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "hold_ms", b"hold_ms", "manual", b"manual", "reason", b"reason", "since_ms", b"since_ms", "stands_in_for", b"stands_in_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,6 +12,7 @@ from streamctl.commands.recovering import until_healthy
 from streamctl.errors import CommandError
 from streamctl.reports.health import check_health
 from streamctl.reports.problems import Notice, faults, passing
+from streamctl.reports.set_aside import mark_fields
 from streamkeep import Producer
 from streamkeep.errors import (
     AuthenticationFailedError,
@@ -20,6 +21,7 @@ from streamkeep.errors import (
     UnknownBrokerError,
     UnsupportedFeatureError,
 )
+from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
 from tests.simulator.seed_run import until
 from tests.simulator.sickness import PROMISED_S, SICKNESSES
 from tests.simulator.ward import PAUSE_S, TOPIC, run_ward
@@ -179,6 +181,9 @@ def test_a_broker_that_only_clients_cannot_reach_is_set_aside_by_hand_until_it_i
         await asyncio.sleep(2)
         problems = [each.problem for each in await check_health(operator(ward))]
         assert "set aside by hand, until `streamctl broker take-back 2`" in problems
+        marked = (await ward.admin.describe_cluster()).brokers[1]
+        assert mark_fields(marked)["cause"] == "manual"
+        assert marked.set_aside.cause <= SLOW_DISK, "streamctl 0.5.0 fails on any later cause"
         await ward.admin.alter_set_aside(take_back=[2])
         await until(ward.is_in_sync, 10, "it rejoins")
 

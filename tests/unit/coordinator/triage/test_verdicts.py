@@ -7,7 +7,7 @@ import pytest
 
 from streamkeep_coordinator.triage.evidence import COORDINATOR, Patient
 from streamkeep_coordinator.triage.verdicts import HOLD_S, MAX_HOLD_S, Triage
-from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, MANUAL, SLOW_DISK, SetAside
+from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SLOW_DISK, SetAside
 from streamkeep_proto.v1.vitals_pb2 import (
     CALL_ROUTE,
     CLOSED_RECORD_PORT,
@@ -260,19 +260,19 @@ def test_a_closed_record_port_is_only_a_doubt():
 @pytest.mark.parametrize(("size", "aside"), [(3, {1}), (5, {1, 2})])
 def test_an_operators_mark_stays_and_counts_towards_the_minority(size, aside):
     bench = Bench(*range(1, size + 1))
-    bench.marks[1] = SetAside(cause=MANUAL)
+    bench.marks[1] = SetAside(manual=True)
     assert bench.run(2 * HOLD_S) == {1}
     bench.isolate(2)
     assert bench.run(5) == aside and bool(bench.doubts) == (size == 3)
     bench.cuts.clear()
     bench.isolate(1)
-    assert bench.run(2 * HOLD_S) == {1} and bench.marks[1].cause == MANUAL and bench.doubts
+    assert bench.run(2 * HOLD_S) == {1} and bench.marks[1].manual and bench.doubts
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_the_invariants_hold_under_random_trouble(seed):
     rng, bench = random.Random(seed), Bench(*range(1, 4 + seed % 4), 11)
-    bench.marks = {2: SetAside(cause=MANUAL)} if seed % 3 == 0 else {}
+    bench.marks = {2: SetAside(manual=True)} if seed % 3 == 0 else {}
     for _ in range(15):
         bench.cuts.clear()
         bench.cut(*rng.sample(list(permutations([COORDINATOR, *bench.brokers], 2)), rng.randrange(3)))
