@@ -36,6 +36,11 @@ def is_manual(mark: SetAside | None) -> bool:
     return mark is not None and mark.manual
 
 
+def is_needed(image: ClusterImage, broker_id: int) -> bool:
+    """Return whether the broker is in any ISR. One that is set aside stays only in those that need it."""
+    return any(broker_id in each.isr for topic in image.topics_of(broker_id) for each in topic.partitions)
+
+
 def yields_leadership(
     brokers: Mapping[int, BrokerImage], partition: PartitionImage, broker_id: int, *, required: int
 ) -> bool:

@@ -97,7 +97,9 @@ def _set_aside_by_hand(
     if new:
         _check_minority(image, machines, leaving)
     for broker_id in new:  # all of them before any election, so that no shard takes over from another
-        mark = SetAside(manual=True, reason="an operator asked for it, and must take it back", since_ms=now_ms)
+        mark = SetAside(
+            manual=True, reason="an operator asked for it, and must take it back", since_ms=now_ms
+        )
         if (earlier := image.brokers[broker_id].set_aside) is not None:
             mark.stands_in_for[:] = earlier.stands_in_for
         _write_mark(draft, broker_id, mark)

@@ -9,7 +9,7 @@ from functools import partial
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.image.set_aside import sets_aside
+from streamkeep_common.image.set_aside import is_needed, sets_aside
 from streamkeep_common.seams import Clock
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.controller import Controller
@@ -77,10 +77,13 @@ class Rounds:
                     _logger.warning("could not change which brokers are set aside, will retry: %s", error)
 
     async def _judge(self) -> None:
-        patients = self._patients(self._controller.image)
-        verdicts = self._triage.decide(patients, self._clock.monotonic(), own_lag_s=self._lag_s())
+        image = self._controller.image
+        verdicts = self._triage.decide(
+            self._patients(image), self._clock.monotonic(), own_lag_s=self._lag_s()
+        )
         self.doubts = verdicts.doubts
-        if verdicts.suspects_coordinator or verdicts.successor:
+        may_hand_over = verdicts.successor and not any(is_needed(image, each) for each in verdicts.stranded)
+        if verdicts.suspects_coordinator or may_hand_over:
             self._resign(verdicts.successor)
         for broker_id, mark in verdicts.changes.items():
             await self._mark(broker_id, mark)

@@ -36,6 +36,8 @@ class Verdicts(NamedTuple):
     """Whether half of the machines find this coordinator silent on all connections, so it should resign."""
     successor: int = 0
     """A coordinator to which most machines can connect while they cannot to this one, or 0."""
+    stranded: Collection[int] = ()
+    """The brokers that can connect to neither, and would therefore be fenced after a hand-over."""
 
 
 class _Suspicion(NamedTuple):
@@ -66,7 +68,7 @@ class Triage:
         unexplained = doubts(patients, found)
         silent = [link for link, each in found.doubtful.items() if _is_silent(each)]
         should_resign = bool(found.broken) and _implicate_coordinator(patients, silent, machines)
-        successor = _successor(patients, found, machines)
+        successor, stranded = _successor(patients, found, machines)
         if _implicate_coordinator(patients, found.doubtful, machines):
             others = {link: each for link, each in found.doubtful.items() if link.target != COORDINATOR}
             found = found._replace(doubtful=others)
@@ -81,7 +83,7 @@ class Triage:
         )
         self._well_since = {each: self._well_since.get(each, now) for each in machines - unwell}
         changes = self._changes(patients, accused, manual, machines, now)
-        return Verdicts(changes, unexplained, should_resign, successor)
+        return Verdicts(changes, unexplained, should_resign, successor, stranded)
 
     def _changes(
         self,
@@ -135,14 +137,20 @@ def _implicate_coordinator(patients: Patients, links: Iterable[Link], machines: 
     return len(sources) > 1 and not is_minority(sources, machines)
 
 
-def _successor(patients: Patients, found: Findings, machines: Collection[Machine]) -> int:
-    """Return a standby at which most machines, whose links to this one are broken, could open sessions."""
+def _successor(patients: Patients, found: Findings, machines: Collection[Machine]) -> tuple[int, list[int]]:
+    """Return a standby at which most machines, whose links to this one are broken, could open sessions.
+
+    Also return the brokers that could not.
+    """
     reached_by: defaultdict[int, set[Machine]] = defaultdict(set)
     for patient in (patients[each.source] for each in found.broken if each.target == COORDINATOR):
         for standby in patient.vitals.reachable_standbys:
             reached_by[standby].add(patient.machine)
     best = max(reached_by, key=lambda each: len(reached_by[each]), default=0)
-    return best if 2 * len(reached_by[best]) > len(machines) else 0
+    if 2 * len(reached_by[best]) <= len(machines):
+        return 0, []
+    failing = (each.source for each in found.doubtful if each.target == COORDINATOR)
+    return best, [each for each in failing if best not in patients[each].vitals.reachable_standbys]
 
 
 def _fit_beside(

@@ -30,10 +30,10 @@ def _renew_sooner(monkeypatch):
     monkeypatch.setattr(probe, "RENEW_PROBES", RENEW_PROBES)
 
 
-def fail_connects(ward, cause, to=""):
-    """From all servers to those whose names contain `to`."""
+def fail_connects(ward, cause, to="", by=""):
+    """From the servers whose names contain `by` to those whose names contain `to`."""
     names = [each.name for each in (*ward.coordinators.values(), *ward.brokers.values())]
-    for pair in (each for each in permutations(names, 2) if to in each[1]):
+    for pair in (each for each in permutations(names, 2) if by in each[0] and to in each[1]):
         if ERRORS[cause]:
             ward.fabric.connect_errors[pair] = ERRORS[cause]
         else:
@@ -72,6 +72,21 @@ def test_a_coordinator_that_takes_no_connections_hands_over_only_to_one_that_doe
         await asyncio.sleep(RENEW_PROBES + PROMISED_S + 5)
         assert await ward.active() == (sound if sound and ERRORS[cause] != NO_LOOKUP else active)
         assert not ward.verdicts and not ward.pauses(began)
+
+    run_ward(story)
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_a_hand_over_never_cuts_off_a_broker_that_a_partition_needs(replicas):
+    async def story(ward):
+        await ward.admin.create_topic("other", partitions=3, replication_factor=3)
+        await ward.use("writes", replicas=replicas)
+        began, active = ward.now(), await ward.active()
+        fail_connects(ward, "certificate", to=f"-{active}")
+        fail_connects(ward, "certificate", by=f"broker-{active}")
+        await asyncio.sleep(RENEW_PROBES + 2 * PROMISED_S)
+        assert list(ward.aside) == [active] and not ward.pauses(began)
+        assert (await ward.active() != active) == (replicas == 3)
 
     run_ward(story)
 
