@@ -70,7 +70,10 @@ class Rounds:
         return outcome
 
     async def run_outage(self, name, length_s):
-        """The outage lasts for `length_s`, or until its last event."""
+        """The outage lasts for `length_s`, or until its last event, and then for as long as a client pauses.
+
+        Otherwise the repair would hide a client that has stopped shortly before it.
+        """
         outage, active = OUTAGES[name], await self._cluster.active()
         outcome = Outcome(name, "active", active)
         usual_rate, began_s = self._rate(), time.perf_counter()
@@ -78,6 +81,7 @@ class Rounds:
             with suppress(TimeoutError):
                 async with asyncio.timeout(began_s + outage.begins_after_s + length_s - time.perf_counter()):
                     await (self._note_verdicts(outcome, began_s) if outage.has_quorum else asyncio.Future())
+            outcome.has_resumed = await self.until_steady(MAX_FAULT_S)
             outcome.pauses, outcome.pace = self._load.pauses(began_s), self._rate() / usual_rate
             outcome.health = await self._cluster.health() if outage.has_quorum else []
             repaired_s = time.perf_counter()
