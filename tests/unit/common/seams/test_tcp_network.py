@@ -167,6 +167,18 @@ async def test_empty_messages_fill_the_window_too() -> None:
     await listener.stop(0)
 
 
+@pytest.mark.parametrize("name", ["TCP_KEEPIDLE", "TCP_KEEPALIVE"], ids=["Linux", "macOS"])
+def test_an_idle_connection_is_probed_within_seconds_whatever_the_option_is_called(name, monkeypatch):
+    own_name = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"
+    option = getattr(socket, own_name)
+    monkeypatch.delattr(socket, own_name)
+    monkeypatch.setattr(socket, name, option, raising=False)
+    with socket.socket() as connection:
+        addresses.notice_dead_peer(connection)
+        assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert connection.getsockopt(socket.IPPROTO_TCP, option) < addresses.DEAD_AFTER_MS / 1_000
+
+
 async def test_who_lives_and_does_not_read_for_long_is_not_taken_for_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
