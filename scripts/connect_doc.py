@@ -7,7 +7,7 @@ import sys
 import tomllib
 from collections.abc import Iterator
 
-from documents import ROOT, keep
+from documents import ROOT, keep, without_repeated_rows
 from sdk_doc import class_section, function_stub
 
 from streamkeep import connect
@@ -50,9 +50,11 @@ def sections() -> Iterator[str]:
     yield settings_section("### `new_topics`", NewTopics)
     yield "## Connectors\n\nA connector's settings go in the `[config]` table.\n"
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    for name, target in sorted(project["entry-points"][ENTRY_POINT_GROUP].items()):
-        kind = load_connector(target.split()[0])
-        yield settings_section(f"### `{name}` ({direction_of(kind)})", kind)
+    targets = sorted(project["entry-points"][ENTRY_POINT_GROUP].items())
+    kinds = {name: load_connector(target.split()[0]) for name, target in targets}
+    yield from without_repeated_rows(
+        settings_section(f"### `{name}` ({direction_of(kind)})", kind) for name, kind in kinds.items()
+    )
     yield "## Transforms\n"
     for name, kind in BUILT_IN.items():
         yield settings_section(f"### `{name}`", kind)

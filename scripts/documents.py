@@ -1,9 +1,12 @@
-"""The command line that the page generators share: write the page, or check that it is up to date."""
+"""What the page generators share: assembling a page, and writing it or checking that it is up to date."""
 
 from __future__ import annotations
 
 import argparse
+import re
 import sys
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -21,6 +24,25 @@ def keep(document: Path, fresh: str, *, description: str | None) -> int:
     script = Path(sys.argv[0]).name
     print(f"stale: {document.relative_to(ROOT)}; run `python scripts/{script}`", file=sys.stderr)
     return 1
+
+
+def without_repeated_rows(sections: Iterable[str]) -> Iterator[str]:
+    """Yield sections that begin with a heading and end with a table of settings. A row that an earlier
+    section has is replaced by a link below the table.
+    """
+    first: dict[str, str] = {}
+    for section in sections:
+        title = section.partition("\n")[0].lstrip("# ")
+        kept, repeated = [], defaultdict(list)
+        for line in section.splitlines():
+            if line.startswith("| `") and first.setdefault(line, title) != title:
+                repeated[first[line]].append(line.split()[1])
+            else:
+                kept.append(line)
+        for earlier, names in repeated.items():
+            anchor = re.sub(r"[^\w -]", "", earlier.lower()).replace(" ", "-")
+            kept += ["", f"Also, as under [{earlier}](#{anchor}): {', '.join(names)}."]
+        yield "\n".join(kept) + "\n"
 
 
 def with_part(document: str, name: str, content: str) -> str:

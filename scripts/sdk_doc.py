@@ -87,7 +87,7 @@ as the result for a record, a partition or an item of an admin call.
 
 SHOWN_WITH_FIELDS = {
     *("ColumnError", "Notice", "ScanStats", "Job", "Jobs"),
-    *("Metrics", "Stream", "Table", "Process", "Windows", "Window", "Driver"),
+    *("Metrics", "Stream", "Table", "Process", "Windows", "WindowResults", "WindowTable", "Window", "Driver"),
     *("TopologyError", "ProcessingError", "StateError", "OpenTransaction", "VerifiedPartition", "Status"),
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),
     *("Answers", "Outcomes", "ProducerInterceptor", "ConsumerInterceptor", "Serializer", "Transaction"),
@@ -106,7 +106,8 @@ BLOCKING_CLASSES = [
     "Client",
 ]
 
-HIDDEN_PARAMETERS = {"self", "network", "clock", "rng"}
+SEAMS = {"network": "Network", "clock": "Clock", "rng": "Random"}
+"""The names and types of the parameters that are only for tests."""
 
 
 def document() -> str:
@@ -121,8 +122,12 @@ def document() -> str:
 # --- classes as stubs ---
 
 
-def class_section(cls: type) -> str:
-    return f"### {cls.__name__}\n\n```python\n{_stub(cls, _members(cls))}\n```\n"
+def class_section(cls: type, *, base: type | None = None) -> str:
+    """Render a class, without what it inherits from `base`, which has a section on the same page."""
+    inherited = _members(base) if base else []
+    stub = _stub(cls, [each for each in _members(cls) if each not in inherited])
+    more = f"\nIt also has the methods of [`{base.__name__}`](#{base.__name__.lower()}).\n" if base else ""
+    return f"### {cls.__name__}\n\n```python\n{stub}\n```\n{more}"
 
 
 def function_stub(function: FunctionType) -> str:
@@ -130,13 +135,14 @@ def function_stub(function: FunctionType) -> str:
     return re.sub(r"self,\s+", "", _method(function.__name__, function), count=1)
 
 
-def _stub(cls: type, members: list[tuple[str, Any]]) -> str:
-    """Render a class with its docstrings and signatures, but without method bodies."""
+def _stub(cls: type, members: list[tuple[str, Any]], twin: type | None = None) -> str:
+    """Render a class with its docstrings and signatures, apart from what repeats its asyncio `twin`."""
     if cls.__name__ in SHOWN_WITH_FIELDS:
         attributes = "\n".join(_fields(cls))
     else:
-        attributes = f"def {_call('__init__', cls)}: ..."
-    inside = [_docstring(cls), attributes, *(_method(name, member) for name, member in members)]
+        attributes = f"def {_call('__init__', cls, twin)}: ..."
+    methods = (_method(name, member, getattr(twin, name, None)) for name, member in members)
+    inside = [_docstring(cls, twin), attributes, *methods]
     return f"class {cls.__name__}:\n" + indent("\n\n".join(filter(None, inside)), "    ")
 
 
@@ -160,41 +166,49 @@ def _fields(cls: type) -> list[str]:
     return [f"{name}: {_type(types[name])}" for name in listed if not name.startswith("_")]
 
 
-def _method(name: str, member: Any) -> str:
+def _method(name: str, member: Any, twin: Any = None) -> str:
     function = member.fget if isinstance(member, property) else member
     is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
     before = "@property\n" if function is not member else "async " if is_async else ""
-    docstring = _docstring(member)
-    return f"{before}def {_call(name, function)}:" + (
+    docstring = _docstring(member, twin)
+    return f"{before}def {_call(name, function, twin)}:" + (
         "\n" + indent(docstring, "    ") if docstring else " ..."
     )
 
 
-def _call(name: str, function: Callable[..., Any]) -> str:
-    """Render a signature, on one line if it fits."""
-    signature = inspect.signature(function)
+def _parameters(signature: inspect.Signature) -> list[str]:
     parameters = ["self"]
     starred = False
     for each in signature.parameters.values():
         if each.kind is each.KEYWORD_ONLY and not starred:
             parameters.append("*")
         starred = starred or each.kind in (each.KEYWORD_ONLY, each.VAR_POSITIONAL)
-        if each.name not in HIDDEN_PARAMETERS:
+        is_seam = each.name in SEAMS and SEAMS[each.name] in _type(each.annotation)
+        if each.name != "self" and not is_seam:
             parameters.append(_parameter(each))
     if parameters[-1:] == ["*"]:
         parameters.pop()
+    return parameters
+
+
+def _call(name: str, function: Callable[..., Any], twin: Any) -> str:
+    """Render a signature, on one line if it fits or has the parameters of `twin`."""
+    signature = inspect.signature(function)
+    parameters = _parameters(signature)
     returned = signature.return_annotation
     end = "" if isinstance(function, type) or returned is signature.empty else f" -> {_type(returned)}"
     line = f"{name}({', '.join(parameters)}){end}"
     if len(line) <= WIDTH:
         return line
+    if callable(twin) and parameters == _parameters(inspect.signature(twin)):
+        return f"{name}(self, ...){end}"
     return f"{name}(\n" + indent(",\n".join([*parameters, ""]), "    ") + f"){end}"
 
 
 def _parameter(parameter: inspect.Parameter) -> str:
     if inspect.ismethod(parameter.default):  # Its repr is not Python.
         return f"{parameter.name}: {_type(parameter.annotation)} = ..."
-    star = "*" if parameter.kind is parameter.VAR_POSITIONAL else ""
+    star = {"VAR_POSITIONAL": "*", "VAR_KEYWORD": "**"}.get(parameter.kind.name, "")
     text = f"{star}{parameter.name}"
     if parameter.annotation is not parameter.empty:
         text += f": {_type(parameter.annotation)}"
@@ -209,8 +223,14 @@ def _type(annotation: Any) -> str:
     return str(getattr(annotation, "__forward_arg__", annotation))
 
 
-def _docstring(documented: Any) -> str:
-    text = inspect.getdoc(documented) if documented.__doc__ else ""
+def _paragraphs(documented: Any) -> list[str]:
+    return inspect.cleandoc(documented.__doc__ or "").split("\n\n")
+
+
+def _docstring(documented: Any, twin: Any) -> str:
+    summary, *details = _paragraphs(documented)
+    known = [each.split() for each in _paragraphs(twin)] if twin else []
+    text = "\n\n".join([summary, *(each for each in details if each.split() not in known)])
     if not text:
         return ""
     return f'"""{text}\n"""' if "\n" in text else f'"""{text}"""'
@@ -263,13 +283,14 @@ def _blocking() -> Iterator[str]:
     yield f"## Without asyncio\n\n```text\n{inspect.getdoc(streamkeep.blocking)}\n```\n"
     yield "Only the differences are shown. Everything else is as above, without `async` and `await`.\n"
     for name in BLOCKING_CLASSES:
-        ours, theirs = getattr(streamkeep.blocking, name), dict(_members(getattr(streamkeep, name)))
+        ours, twin = getattr(streamkeep.blocking, name), getattr(streamkeep, name)
+        theirs = dict(_members(twin))
         different = [
             (method, member)
             for method, member in _members(ours)
             if _words(member) != _words(theirs.get(method))
         ]
-        yield f"### blocking.{name}\n\n```python\n{_stub(ours, different)}\n```\n"
+        yield f"### blocking.{name}\n\n```python\n{_stub(ours, different, twin)}\n```\n"
 
 
 def _words(documented: Any) -> list[str]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from documents import ROOT, keep
+from documents import ROOT, keep, without_repeated_rows
 
 from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS, TOPIC_SETTINGS
 from streamkeep_common.settings.issuers import ISSUER_SETTINGS
@@ -55,7 +55,7 @@ settings.
 def document() -> str:
     tables = [TOPIC_SETTINGS, BROKER_SETTINGS, COORDINATOR_SETTINGS]
     sections = [_section(LISTENER_SETTINGS, LISTENERS), _section(ISSUER_SETTINGS, ISSUERS)]
-    return "\n".join([INTRODUCTION, *(table.document() for table in tables), *sections])
+    return "\n".join([INTRODUCTION, *without_repeated_rows(table.document() for table in tables), *sections])
 
 
 def _section(settings: SettingsTable, introduction: str) -> str:

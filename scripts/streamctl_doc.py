@@ -9,6 +9,7 @@ import inspect
 import json
 import re
 import sys
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 import click
@@ -16,10 +17,17 @@ from documents import ROOT, keep
 
 from streamctl.errors import ExitCode
 from streamctl.main import SECTIONS, cli
-from streamctl.shapes import LINES, SHAPES, UNPROMISED
+from streamctl.shapes import LINES, SHAPES, UNPROMISED, Shape
+from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS
 
 DOCUMENT = ROOT / "docs/reference/streamctl.md"
 WIDTH = 100
+SHARED_FROM = 5
+"""An option that this many commands have is described in the introduction."""
+REPEATED_WORDS = 20
+"""A section repeats this much of an earlier one, and links to it for more."""
+SHARED_LINK = "[Shared options](#shared-options)"
+SERVERS = {"broker run": BROKER_SETTINGS, "coordinator run": COORDINATOR_SETTINGS}
 
 INTRODUCTION = """\
 # streamctl
@@ -69,15 +77,35 @@ types, `?` marks a value that can be null, a list shows one representative item,
 any number of keys.
 
 **Exit codes.** {exit_codes}.
+
+## Shared options
+
+A command's section names those that it takes.
+
+```text
+{shared}```
 """
 
 
 def document() -> str:
     root = click.Context(cli, info_name="streamctl", terminal_width=WIDTH, **cli.context_settings)
-    sections = [section for path, context in _contexts(root) for section in _sections(path, context)]
+    helps = {path: _own_help(path, context) for path, context in _contexts(root)}
+    shared = _shared_entries(helps)
+    described = dict.fromkeys(map(_meaning, shared), SHARED_LINK)
     options = root.get_help().partition("\nOptions:\n")[2]
-    introduction = INTRODUCTION.format(index=_index(root), options=options, exit_codes=_exit_codes())
-    return "\n".join([introduction, *sections])
+    parts = [
+        INTRODUCTION.format(
+            index=_index(root), options=options, exit_codes=_exit_codes(), shared="".join(shared)
+        )
+    ]
+    for path, context in _contexts(root):
+        parts.append(f"{'###' if ' ' in path else '##'} {path}\n")
+        if isinstance(context.command, click.Group) and " " not in path and path not in SHAPES:
+            parts.append(f"{inspect.cleandoc(context.command.help or '')}\n")
+        else:
+            parts += _usage(path, helps[path], described)
+        parts += _output(path, described)
+    return "\n".join(parts)
 
 
 def _index(root: click.Context) -> str:
@@ -95,15 +123,30 @@ def _link(text: str, path: str) -> str:
     return f"[{text}](#{path.replace(' ', '-')})"
 
 
-def _own_help(context: click.Context) -> str:
-    """Return the command's help without the options that the introduction describes."""
-    shared = _option_entries(context.find_root().get_help())
-    meanings = {_meaning(entry) for entry in shared}
-    text = context.get_help() + "\n"
+def _own_help(path: str, context: click.Context) -> str:
+    """Return the command's help without its subcommands, the global options and a server's settings."""
+    meanings = set(map(_meaning, _option_entries(context.find_root().get_help())))
+    settings = {"--" + each.name.replace("_", "-") for each in SERVERS.get(path, ())}
+    text = re.sub(r"\nCommands:\n(  .*\n)*", "", context.get_help() + "\n")
     for entry in _option_entries(text):
-        if _meaning(entry) in meanings:
+        if _meaning(entry) in meanings or _flag(entry) in settings:
             text = text.replace(entry, "", 1)
-    return re.sub(r"\nOptions:\n(?!  )", "", text).rstrip()
+    return text
+
+
+def _shared_entries(helps: dict[str, str]) -> list[str]:
+    """Return the options that many commands have, each flag with its most frequent meaning."""
+    counts = Counter(entry for text in helps.values() for entry in _option_entries(text))
+    by_flag: dict[str, str] = {}
+    for entry, count in counts.most_common():
+        if count >= SHARED_FROM:
+            by_flag.setdefault(_flag(entry), entry)
+    return [by_flag[flag] for flag in sorted(by_flag)]
+
+
+def _flag(entry: str) -> str:
+    """Return the option's long name, if it has one."""
+    return re.split(r"[\s\[,]", re.sub(r"^-\w, ", "", entry.lstrip()))[0]
 
 
 def _option_entries(text: str) -> list[str]:
@@ -132,19 +175,50 @@ def _contexts(context: click.Context) -> Iterator[tuple[str, click.Context]]:
             yield from _contexts(below)
 
 
-def _sections(path: str, context: click.Context) -> Iterator[str]:
-    is_noun = isinstance(context.command, click.Group) and " " not in path
-    yield f"{'##' if ' ' not in path else '###'} {path}\n"
-    if is_noun and path not in SHAPES:
-        yield f"{inspect.cleandoc(context.command.help or '')}\n"
-    if not is_noun or path in SHAPES:
-        yield f"```text\n{_own_help(context)}\n```\n"
+def _usage(path: str, text: str, described: dict[str, str]) -> Iterator[str]:
+    """Yield a command's help. `described` collects the link to the first description of each option."""
+    here = f"As in {_link(path, path)}"
+    by_place = defaultdict(list)
+    for entry in _option_entries(text):
+        by_place[described.setdefault(_meaning(entry), here)].append(entry)
+    links = []
+    for place, entries in by_place.items():
+        if place == SHARED_LINK or (place != here and len("".join(entries).split()) > REPEATED_WORDS):
+            links.append(f"{place}: {', '.join(f'`{_flag(entry)}`' for entry in entries)}.\n")
+            for entry in entries:
+                text = text.replace(entry, "", 1)
+    text = re.sub(r"\nOptions:\n(?!  )", "", text).rstrip()
+    yield f"```text\n{text}\n```\n"
+    yield from links
+    if path in SERVERS:
+        role = path.partition(" ")[0]
+        yield f"Each [{role} setting](settings.md#{role}-settings) is also a flag, with hyphens.\n"
+
+
+def _output(path: str, described: dict[str, str]) -> Iterator[str]:
+    """Yield the structure of a command's JSON. `described` collects the first command that has each."""
     if path in SHAPES:
-        yield f"With `-o json`:\n\n```json\n{json.dumps(SHAPES[path], indent=2)}\n```\n"
+        text, here = _json(SHAPES[path]), _link(path, path)
+        first = described.setdefault(text, here)
+        if first == here or "\n" not in text:
+            yield f"With `-o json`:\n\n```json\n{text}\n```\n"
+        else:
+            yield f"With `-o json`: as {first}.\n"
     elif path in LINES:
         yield f"With `-o json`: {LINES[path]}\n"
     elif path in UNPROMISED:
         yield f"With `-o json` (this format may change): {UNPROMISED[path]}\n"
+
+
+def _json(shape: Shape, margin: str = "") -> str:
+    """Render a shape with each short object on one line."""
+    line = json.dumps(shape)
+    if isinstance(shape, str) or len(margin + line) <= WIDTH * 3 // 4:
+        return line
+    if isinstance(shape, list):
+        return f"[{', '.join(_json(item, margin) for item in shape)}]"
+    members = (f'{margin}  "{name}": {_json(value, margin + "  ")}' for name, value in shape.items())
+    return "{\n" + ",\n".join(members) + f"\n{margin}}}"
 
 
 def main() -> int:

@@ -41,7 +41,7 @@ def sections() -> Iterator[str]:
         for name in names.split():
             member = getattr(streams, name)
             if inspect.isclass(member):
-                yield class_section(member)
+                yield class_section(member, base=streams.Stream if member is streams.WindowResults else None)
             else:
                 yield f"```python\n{function_stub(member)}\n```\n"
 
