@@ -24,6 +24,7 @@ NEED_NO_DRILL = {
     (MIRRORING, "Rehearse"): "moves only a scratch topic",
     (DISASTER, "Preparing for a disaster"): "refers to the rehearsal",
     (DISASTER, "If the link lags"): "starts the link, as every drill does",
+    ("docs/operations/before-production.md", "The cluster"): "refers to backups and the rehearsal",
     ("docs/operations/defaults.md", "Topic defaults"): "sets a default, as every shop does",
     ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
     (UPGRADING, "From 0.4.0"): "refers to the upgrade",
