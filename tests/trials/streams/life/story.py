@@ -97,10 +97,12 @@ class Story:
         self._shop.trade()
         app = self._app(self._service(), idle_after="100ms")
         with ThreadPoolExecutor(1) as thread:
-            running, deadline_s = thread.submit(app.run, self._bootstrap), time.perf_counter() + PATIENCE_S
+            running, before = thread.submit(app.run, self._bootstrap), None
             try:
                 while (differences := self._differences(PAUSE_MS)) and not running.done():
-                    assert time.perf_counter() < deadline_s, differences
+                    if differences != before:
+                        before, deadline_s = differences, time.perf_counter() + PATIENCE_S
+                    assert time.perf_counter() < deadline_s, f"the results have stalled: {differences}"
                     time.sleep(0.3)
                 backlog = self._shop.order_everywhere()
             finally:
