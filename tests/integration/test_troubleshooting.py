@@ -57,6 +57,24 @@ def test_each_quoted_message_is_provoked(heading, cluster, caplog):
         assert any(re.match(pattern, message) for message in seen), f"{quote!r} is not among {seen}"
 
 
+def test_a_hidden_topic_fails_exactly_like_a_missing_one_and_both_mention_acls():
+    with Cluster(secure=True) as cluster, Admin(cluster.bootstrap, tls=cluster.tls) as owner:
+        cluster.create_topic("hidden")
+        owner.create_user("ann", "a long password")
+        owner.add_acls([Acl("User:ann", "all", "topic", "absent")])
+        login = {"tls": Tls(ca_file=cluster.tls.ca_file), "credentials": Password("ann", "a long password")}
+        with Client(cluster.bootstrap, **login) as client, Admin(client) as admin, Consumer(client) as reader:
+            for call in (
+                lambda topic: send(client, topic),
+                reader.partitions_for,
+                admin.describe_topic,
+                admin.delete_topic,
+                lambda topic: admin.add_partitions(topic, 2),
+            ):
+                (message,) = {failure(call, name).replace(name, "") for name in ("hidden", "absent", "other")}
+                assert "create the topic" in message and "ACLs" in message
+
+
 def failure(call, *arguments, **options):
     """Return the last line of the traceback, without the error's module."""
     with pytest.raises(Exception) as raised:

@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
+from streamkeep._cluster.advice import MISSING_TOPIC
 from streamkeep._cluster.cluster_view import ClusterView, TopicView
 from streamkeep._cluster.connections import OwnLoop
 from streamkeep._cluster.coordinators import Coordinators, Target
@@ -192,7 +193,7 @@ class MetadataCache:
                 raise error
             if error is None and not self.view.stale:
                 answers += 1
-        raise UnknownTopicError(f"topic '{name}' does not exist")
+        raise UnknownTopicError(f"topic '{name}' does not exist", advice=MISSING_TOPIC)
 
     def _silence(self, name: str, timeout_s: float) -> StreamkeepError:
         if self.view.stale:

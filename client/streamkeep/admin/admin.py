@@ -22,6 +22,7 @@ from typing import Literal, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
+from streamkeep._cluster.advice import advised_error, leader_failure, raise_advised
 from streamkeep._cluster.client import BROKER_TIMEOUT_S, Client, client_for
 from streamkeep._cluster.cluster_view import TopicView
 from streamkeep._cluster.coordinators import Target
@@ -98,7 +99,6 @@ from streamkeep_common.errors import (
     UnavailableError,
     UnknownBrokerError,
     UnsupportedFeatureError,
-    from_proto,
     raise_if_error,
 )
 from streamkeep_common.image import TRANSACTIONS_FEATURE_LEVEL
@@ -500,7 +500,7 @@ class ClusterAdmin:
     async def describe_topic(self, name: str) -> TopicInfo:
         """Return a topic's partitions and settings. Raises UnknownTopicError."""
         (topic,) = await self.describe_topics([name])
-        raise_if_error(topic.error)
+        raise_advised(topic.error)
         return topic
 
     async def describe_topics(self, names: Iterable[str] = ()) -> list[TopicInfo]:
@@ -589,7 +589,7 @@ class ClusterAdmin:
         """
         request = DescribeTopicSettingsRequest(names=[name] if name else [])
         (topic,) = (await self._ask(Target.ANY, methods.DESCRIBE_TOPIC_SETTINGS, request)).topics
-        raise_if_error(topic.error)
+        raise_advised(topic.error)
         return settings_by_name(topic.settings)
 
     async def describe_settings_of_topics(self, names: Iterable[str]) -> Outcomes[str, Settings]:
@@ -599,7 +599,7 @@ class ClusterAdmin:
         for start in range(0, len(wanted), TOPIC_SETTINGS_AT_A_TIME):
             request = DescribeTopicSettingsRequest(names=wanted[start : start + TOPIC_SETTINGS_AT_A_TIME])
             for topic in (await self._ask(Target.ANY, methods.DESCRIBE_TOPIC_SETTINGS, request)).topics:
-                failure = from_proto(topic.error) if topic.HasField("error") else None
+                failure = advised_error(topic.error) if topic.HasField("error") else None
                 outcomes[topic.name] = failure or settings_by_name(topic.settings)
         return Outcomes(outcomes)
 
@@ -689,7 +689,7 @@ class ClusterAdmin:
         names = list(topics)
         described = await self.describe_topics(names) if names else []
         for topic in described:
-            raise_if_error(topic.error)
+            raise_advised(topic.error)
         return await self.list_offsets(
             {
                 TopicPartition(topic.name, each.partition): question
@@ -1060,7 +1060,7 @@ class ClusterAdmin:
             topic.error.code == errors_pb2.UNKNOWN_TOPIC
         ):  # There are no transactions yet, or ACLs hide the topic.
             return await self._hosted_by_any([each.address for each in cluster.brokers if not each.fenced])
-        raise_if_error(topic.error)
+        raise_advised(topic.error)
         addresses = {each.broker_id: each.address for each in cluster.brokers}
         led: dict[str, set[int]] = {}
         for each in topic.partitions:
@@ -1447,7 +1447,7 @@ class ClusterAdmin:
             if not error.retriable:
                 raise error
         if failed:
-            obstacles = [f"{topic_partition}: {error}" for topic_partition, error in failed.items()]
+            obstacles = [f"{each}: {leader_failure(error)}" for each, error in failed.items()]
             raise timed_out("not all partitions were served", timeout_s, obstacles)
 
     async def _topics_since(self, since: Mapping[str, int], timeout_s: float) -> list[TopicView]:
@@ -1489,7 +1489,7 @@ class ClusterAdmin:
     async def _out_of_sync(self, names: Iterable[str]) -> list[str]:
         topics = await self.describe_topics(names)
         for topic in topics:
-            raise_if_error(topic.error)
+            raise_advised(topic.error)
         return [lack for topic in topics for lack in sync_problems(topic)]
 
     async def _moving(self, wanted: set[TopicPartition]) -> list[str]:

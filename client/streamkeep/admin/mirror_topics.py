@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from copy import copy
 from typing import Any
 
+from streamkeep._cluster.advice import raise_advised
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep_common import methods
@@ -97,7 +98,7 @@ async def add_mirror_partitions(client: Client, name: str, version: int, count: 
 
 async def _change_topic(client: Client, method: UnaryMethod[Any, Any], request: Any) -> TopicOutcome:
     outcome: TopicOutcome = (await _ask(client, method, request)).outcomes[0]
-    raise_if_error(outcome.error)
+    raise_advised(outcome.error)
     return outcome
 
 

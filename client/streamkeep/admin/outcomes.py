@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
+from streamkeep._cluster.advice import advised_error
 from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
 from streamkeep._cluster.routing import Item
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError, from_proto, to_proto
+from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicSettings,
@@ -65,7 +66,7 @@ class Answers(list[M], Generic[K, M]):
         pairs = list(answers)
         super().__init__(message for _, message in pairs)
         self.outcomes: Outcomes[K, M] = Outcomes(
-            {item: from_proto(message.error) if message.error.code else message for item, message in pairs}
+            {item: advised_error(message.error) if message.error.code else message for item, message in pairs}
         )
 
 

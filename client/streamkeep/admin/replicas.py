@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeAlias
 
+from streamkeep._cluster.advice import raise_advised
 from streamkeep.admin.hashing import Hashes
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     CorruptLogError,
     ReplicaNotAvailableError,
     StreamkeepError,
-    raise_if_error,
 )
 from streamkeep_common.seams.clock import Clock
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
@@ -231,7 +231,7 @@ def partitions_to_verify(topic: TopicInfo, *, is_named: bool) -> Iterable[Partit
     Its error is raised only if the caller asked for the topic by name (`is_named`).
     """
     if is_named:
-        raise_if_error(topic.error)
+        raise_advised(topic.error)
     return topic.partitions
 
 

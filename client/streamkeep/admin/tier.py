@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from streamkeep._cluster.advice import raise_advised
 from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.tier_repair import TierReport, give_up, only_in_bucket, planned, repair
@@ -20,7 +21,6 @@ from streamkeep_common.errors import (
     InvalidRequestError,
     StreamkeepError,
     UnsupportedFeatureError,
-    raise_if_error,
 )
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, TIER_FEATURE_LEVEL
@@ -242,7 +242,7 @@ class TierAdmin(ClusterAdmin):
         request = DescribeTierRequest(names=names, all_topics=all_topics)
         described = await self._ask(Target.ANY, methods.DESCRIBE_TIER, request)
         for topic in described.topics:
-            raise_if_error(topic.error)
+            raise_advised(topic.error)
         return described
 
     async def _current_tier(self, topic: TopicTier) -> TopicTier | None:

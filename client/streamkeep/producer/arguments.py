@@ -41,7 +41,10 @@ def checked_bytes(name: str, item: object) -> bytes | None:
         return item  # type: ignore[return-value]
     if isinstance(item, bytes):
         return bytes(item)
-    raise TypeError(f"a {name} must be bytes or None, not {type(item).__name__}; encode it first")
+    raise TypeError(
+        f"a {name} must be bytes or None, not {type(item).__name__}; encode it first, or give the producer "
+        f"a {name}_serializer, such as JSON or STR from streamkeep.serializers"
+    )
 
 
 def checked_column(name: str, column: Sequence[bytes | None]) -> Sequence[bytes | None]:
