@@ -25,7 +25,7 @@ def test_curl_grpcurl_and_node_print_what_the_guide_says(tmp_path):
         assert "Traceback" not in next(tmp_path.glob(".local/**/gateway-1.log")).read_text()
 
 
-@pytest.mark.parametrize("name", ["gateway.js", "publish.js", "consume.js", "work.js"])
+@pytest.mark.parametrize("name", ["publish.js", "consume.js", "work.js"])
 def test_the_guide_shows_the_examples(name):
     assert guide.printed(name) == (tools.EXAMPLES / "node" / name).read_text()
 

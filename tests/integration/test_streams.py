@@ -250,6 +250,23 @@ def test_input_that_expires_together_with_the_offsets_is_not_skipped_unnoticed(c
         app.run(cluster.bootstrap, until="end")
 
 
+@pytest.mark.parametrize("offsets_expired", [False, True])
+def test_skipping_deleted_input_as_the_runbook_says_keeps_the_totals(cluster, topic, offsets_expired):
+    for partition in (0, 1):
+        send(cluster, topic, "a", partition=partition)
+    counting(topic).run(cluster.bootstrap, until="end")
+    send(cluster, topic, "lost a", partition=0)
+    with Admin(cluster.bootstrap) as admin:
+        admin.delete_records({(topic, 0): 2}).values_or_raise()
+        if offsets_expired:
+            admin.delete_groups([topic]).values_or_raise()
+        with pytest.raises(OffsetOutOfRangeError, match=f"{topic}-0"):
+            counting(topic).run(cluster.bootstrap, until="end")
+        admin.alter_group_offsets(topic, {(topic, 0): 2}).values_or_raise()
+    counting(topic).run(cluster.bootstrap, until="end")
+    assert counts(cluster, topic) == {"a": 3}
+
+
 def lose_offsets(admin, topic):
     admin.delete_groups([topic])
     admin.delete_topic(f"{topic}.offsets")

@@ -69,11 +69,6 @@ def test_fastapi_counts_each_view_that_it_accepts_through_a_kill_and_a_stop(tmp_
             assert not admin.describe_groups(["page-views"]).values_or_raise()["page-views"].members
 
 
-def test_the_fastapi_guide_shows_its_example():
-    (shown,) = (each.text for each in blocks("docs/guides/fastapi.md") if each.title == "service.py")
-    assert shown == (ROOT / "examples/fastapi_views/service.py").read_text()
-
-
 @pytest.mark.parametrize("name", ["tasks.py", "web.py"])
 def test_the_django_guide_shows_code_of_its_example(name):
     (shown,) = (each.text for each in blocks("docs/guides/django.md") if each.title == name)

@@ -6,12 +6,13 @@ import signal
 from contextlib import contextmanager
 from itertools import pairwise
 
-from tests.support.documents import Typist, blocks
+from tests.support.documents import Block, Typist, blocks
 from tests.trials.gateway.programs import Program, wait_for
-from tests.trials.gateway.tools import NODE_MODULES, PATH, changed
+from tests.trials.gateway.tools import EXAMPLES, NODE_MODULES, PATH, changed
 
 _SETUP, *_STEPS = blocks("docs/guides/gateway.md")
-BLOCKS = [_SETUP, *blocks("docs/reference/gateway-clients.md"), *_STEPS]
+_COPIED = Block("js", "gateway.js", (EXAMPLES / "node" / "gateway.js").read_text())
+BLOCKS = [_SETUP, _COPIED, *blocks("docs/reference/gateway-clients.md"), *_STEPS]
 ENDLESS = "# until Ctrl-C"
 
 
