@@ -2,9 +2,12 @@
 
 import re
 
+import psycopg
 import pytest
 
 from streamkeep.connect import Refused, Unavailable, testing
+from streamkeep.connect.connectors.sql.engine import translated_errors
+from streamkeep.connect.errors import TooSlow
 from tests.connectors.postgres.capture import eventually
 from tests.connectors.postgres_server import PASSWORD
 from tests.connectors.sql.delivery import ITEMS
@@ -83,15 +86,19 @@ async def test_what_only_postgresql_refuses_is_a_dead_letter(delivery, db):
     assert len(delivery.dead_letters()) == 4
 
 
-@pytest.mark.parametrize("timeout", ["statement_timeout", "transaction_timeout"])
-async def test_a_backlog_is_written_in_parts_that_fit_the_timeout(delivery, db, timeout):
-    if timeout == "transaction_timeout" and db.version < 17:
-        pytest.skip("transaction_timeout needs PostgreSQL 17")
+async def test_a_backlog_is_written_in_parts_that_fit_the_statement_timeout(delivery, db):
     db.sql(
         "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.001); "
         "return new; end'",
         "create trigger slow before insert on items for each row execute function slow()",
-        f"alter database {db.name} set {timeout} = '1s'",
+        f"alter database {db.name} set statement_timeout = '1s'",
     )
     await delivery.run(*((number, {"name": "a"}) for number in range(1_500)))
     assert len(delivery.rows()) == 1_500
+
+
+def test_a_transaction_timeout_shrinks_batches_although_its_rollback_fails():
+    rollback = psycopg.OperationalError("the connection is lost")
+    rollback.__context__ = psycopg.errors.lookup("25P04")("transaction timeout")
+    with pytest.raises(TooSlow, match="transaction timeout"), translated_errors():
+        raise rollback
