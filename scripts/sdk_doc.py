@@ -81,7 +81,7 @@ PARTS: dict[str, list[str]] = {
 
 ABOUT_ERRORS = """\
 `retriable` means that the same request may succeed later. Producers and consumers retry these errors
-automatically until their timeout expires. An error with no method in the last column comes from a server,
+automatically until their timeout expires. An error that no method above names comes from a server,
 as the result for a record, a partition or an item of an admin call.
 """
 
@@ -141,9 +141,20 @@ def _stub(cls: type, members: list[tuple[str, Any]], twin: type | None = None) -
         attributes = "\n".join(_fields(cls))
     else:
         attributes = f"def {_call('__init__', cls, twin)}: ..."
-    methods = (_method(name, member, getattr(twin, name, None)) for name, member in members)
-    inside = [_docstring(cls, twin), attributes, *methods]
+    methods = {name: _method(name, member, getattr(twin, name, None)) for name, member in members}
+    inside = [_docstring(cls, twin), attributes, *_without_repeated_parameters(methods)]
     return f"class {cls.__name__}:\n" + indent("\n\n".join(filter(None, inside)), "    ")
+
+
+def _without_repeated_parameters(methods: dict[str, str]) -> Iterator[str]:
+    """Yield the rendered methods. One with the long list of parameters of an earlier one names that one."""
+    first: dict[str, str] = {}
+    for name, text in methods.items():
+        found = re.search(r"\(\n((?:    .*\n){5,})\)(.*)", text)
+        if found and first.setdefault(found[1], name) != name:
+            yield text.replace(found[0], f"(self, ...){found[2]}  # parameters of `{first[found[1]]}`", 1)
+        else:
+            yield text
 
 
 def _members(cls: type) -> list[tuple[str, Any]]:
@@ -256,27 +267,12 @@ def _errors() -> Iterator[str]:
     yield f"## Errors\n\n{inspect.getdoc(errors)} All are in `streamkeep.errors`.\n"
     yield f"```python\n{_stub(errors.StreamkeepError, [])}\n```\n"
     yield ABOUT_ERRORS
-    yield "| error | retriable | what to do | documented under |\n|---|---|---|---|"
-    docstrings = dict(_docstrings())
+    yield "| error | retriable | what to do |\n|---|---|---|"
     for name in errors.__all__:
         kind = getattr(errors, name)
         if kind is not errors.StreamkeepError:
-            sources = [source for source, text in docstrings.items() if re.search(rf"\b{name}\b", text)]
-            yield f"| `{name}` | {'yes' if kind.retriable else ''} | {kind.advice} | {_listed(sources)} |"
+            yield f"| `{name}` | {'yes' if kind.retriable else ''} | {kind.advice} |"
     yield ""
-
-
-def _docstrings() -> Iterator[tuple[str, str]]:
-    """Yield the name and docstring of each public class and method."""
-    for name in (name for names in PARTS.values() for name in names):
-        cls = getattr(streamkeep, name)
-        yield f"`{name}`", cls.__doc__ or ""
-        for method, member in _members(cls):
-            yield f"`{name}.{method}`", member.__doc__ or ""
-
-
-def _listed(names: list[str], limit: int = 4) -> str:
-    return ", ".join(names[:limit]) + (", ..." if len(names) > limit else "")
 
 
 def _blocking() -> Iterator[str]:

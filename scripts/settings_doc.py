@@ -55,7 +55,8 @@ settings.
 def document() -> str:
     tables = [TOPIC_SETTINGS, BROKER_SETTINGS, COORDINATOR_SETTINGS]
     sections = [_section(LISTENER_SETTINGS, LISTENERS), _section(ISSUER_SETTINGS, ISSUERS)]
-    return "\n".join([INTRODUCTION, *without_repeated_rows(table.document() for table in tables), *sections])
+    sections = [*(table.document() for table in tables), *sections]
+    return "\n".join([INTRODUCTION, *without_repeated_rows(sections)])
 
 
 def _section(settings: SettingsTable, introduction: str) -> str:

@@ -100,8 +100,11 @@ def document() -> str:
     ]
     for path, context in _contexts(root):
         parts.append(f"{'###' if ' ' in path else '##'} {path}\n")
-        if isinstance(context.command, click.Group) and " " not in path and path not in SHAPES:
-            parts.append(f"{inspect.cleandoc(context.command.help or '')}\n")
+        has_output = path in SHAPES or path in UNPROMISED
+        if isinstance(context.command, click.Group) and " " not in path and not has_output:
+            about = inspect.cleandoc(context.command.help or "")
+            if about not in parts[0]:  # The index has the summary.
+                parts.append(f"{about}\n")
         else:
             parts += _usage(path, helps[path], described)
         parts += _output(path, described)
@@ -180,7 +183,8 @@ def _usage(path: str, text: str, described: dict[str, str]) -> Iterator[str]:
     here = f"As in {_link(path, path)}"
     by_place = defaultdict(list)
     for entry in _option_entries(text):
-        by_place[described.setdefault(_meaning(entry), here)].append(entry)
+        if "required]" not in entry:
+            by_place[described.setdefault(_meaning(entry), here)].append(entry)
     links = []
     for place, entries in by_place.items():
         if place == SHARED_LINK or (place != here and len("".join(entries).split()) > REPEATED_WORDS):
@@ -198,9 +202,11 @@ def _usage(path: str, text: str, described: dict[str, str]) -> Iterator[str]:
 def _output(path: str, described: dict[str, str]) -> Iterator[str]:
     """Yield the structure of a command's JSON. `described` collects the first command that has each."""
     if path in SHAPES:
-        text, here = _json(SHAPES[path]), _link(path, path)
-        first = described.setdefault(text, here)
-        if first == here or "\n" not in text:
+        text, here = _json(_without_repeats(SHAPES[path], path, described)), _link(path, path)
+        first = described.setdefault(json.dumps(SHAPES[path]), here)
+        if "\n" not in text:
+            yield f"With `-o json`: `{text}`\n"
+        elif first == here:
             yield f"With `-o json`:\n\n```json\n{text}\n```\n"
         else:
             yield f"With `-o json`: as {first}.\n"
@@ -208,6 +214,19 @@ def _output(path: str, described: dict[str, str]) -> Iterator[str]:
         yield f"With `-o json`: {LINES[path]}\n"
     elif path in UNPROMISED:
         yield f"With `-o json` (this format may change): {UNPROMISED[path]}\n"
+
+
+def _without_repeats(shape: Shape, path: str, described: dict[str, str]) -> Shape:
+    """Replace each long member that an earlier command has too by that command's name."""
+    if isinstance(shape, str):
+        return shape
+    if isinstance(shape, list):
+        return [_without_repeats(item, path, described) for item in shape]
+    members = {}
+    for name, value in shape.items():
+        first = described.setdefault(f"{name}: {value}", path) if "\n" in _json(value) else path
+        members[name] = _without_repeats(value, path, described) if first == path else f"as in `{first}`"
+    return members
 
 
 def _json(shape: Shape, margin: str = "") -> str:
