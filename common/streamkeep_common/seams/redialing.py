@@ -126,11 +126,15 @@ class RedialingChannel:
         host, cluster_id = host_of(self._address), RESOLVER.cluster_at(self._address)
         if not needs_name_server(host):
             return self._add_link(())
-        found = await RESOLVER.resolve(host, or_last_known=self._is_tls or bool(cluster_id))
-        link = self._add_link(found.ips)
-        if found.is_current or self._is_tls or await _confirms(link, cluster_id):
-            return link
-        await link.close()
+        if RESOLVER.knows(host) and (self._is_tls or cluster_id):
+            found = await RESOLVER.resolve(host, or_last_known=True)
+            link = self._add_link(found.ips)
+            if found.is_current or self._is_tls or await _confirms(link, cluster_id):
+                return link
+            await link.close()
+        if await RESOLVER.is_slow(host):
+            # The system's resolver waits 5 s for a silent name server per query. grpcio's moves on sooner.
+            return self._add_link(())
         return self._add_link((await RESOLVER.resolve(host, or_last_known=False)).ips)
 
     def _add_link(self, ips: Sequence[str]) -> Link:

@@ -18,7 +18,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
-from streamkeep_common.seams.failures import NOT_CONNECTED
+from streamkeep_common.seams.failures import NO_LOOKUP, NOT_CONNECTED
 from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
@@ -32,6 +32,8 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 _State = grpc.ChannelConnectivity
+_UNRESOLVED = "errors resolving "
+"""How grpcio begins the error of a lookup of its own."""
 
 
 class GrpcChannel(RedialingChannel):
@@ -113,7 +115,7 @@ class _Link:
     async def _call_failed(self, error: RpcError) -> None:
         if (
             error.status is Status.UNAVAILABLE
-            and error.detail.startswith(NOT_CONNECTED)
+            and error.detail.startswith((NOT_CONNECTED, NO_LOOKUP))
             and not self._has_failed
         ):
             self._has_failed = True
@@ -222,11 +224,7 @@ class GrpcClientStream(Generic[Q, R]):
         if self._call is None:
             return self._end
         code = await self._call.code() if self._call.done() else grpc.StatusCode.OK
-        return (
-            None
-            if code is grpc.StatusCode.OK
-            else RpcError(status_of(code), await self._call.details() or "")
-        )
+        return None if code is grpc.StatusCode.OK else _error_of(code, await self._call.details())
 
 
 def _dial(address: str, ips: Sequence[str], tls: LoadedTls | None) -> grpc.aio.Channel:
@@ -260,7 +258,13 @@ def _raw_write(call: grpc.aio.StreamStreamCall[Any, Any]) -> Callable[[bytes], A
 
 
 def _rpc_error(error: grpc.aio.AioRpcError) -> RpcError:
-    return RpcError(status_of(error.code()), error.details() or "")
+    return _error_of(error.code(), error.details())
+
+
+def _error_of(code: grpc.StatusCode, details: str | None) -> RpcError:
+    if details and details.startswith(_UNRESOLVED):
+        details = f"{NO_LOOKUP} for {details.removeprefix(_UNRESOLVED)}"
+    return RpcError(status_of(code), details or "")
 
 
 def _cancelled() -> RpcError:

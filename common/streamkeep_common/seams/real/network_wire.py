@@ -17,6 +17,8 @@ HANDSHAKE_TIMEOUT_MS: Final = 10_000
 MAX_STREAMS_PER_CONNECTION: Final = 1_000
 STREAM_WINDOW_BYTES: Final = 1024 * 1024
 """The bytes that a client may send on a stream before the server has read them."""
+CLIENT_WINDOW_BYTES: Final = 4 * 1024 * 1024
+"""The same in the other direction."""
 
 _COMMON_OPTIONS: Final[Options] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -32,6 +34,11 @@ CLIENT_OPTIONS: Final[Options] = (
     # Only this option limits the wait for a keepalive ping's answer. Servers keep its default of a minute, so
     # that they do not disconnect a client that blocks for a few seconds.
     ("grpc.http2.ping_timeout_ms", KEEPALIVE_TIMEOUT_MS),
+    # That limit would also apply to the pings with which gRPC sizes its windows and frames. Their answers
+    # queue behind the data, so a large response on a slow link would end the connection.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", CLIENT_WINDOW_BYTES),
+    ("grpc.http2.max_frame_size", CLIENT_WINDOW_BYTES),
     # The default backoff (1 s growing to 120 s) would make failover far too slow.
     ("grpc.initial_reconnect_backoff_ms", 50),
     # Despite its name, this is the timeout of one connection attempt, with its TLS handshake. If all clients
@@ -39,6 +46,8 @@ CLIENT_OPTIONS: Final[Options] = (
     ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_MS),
     ("grpc.max_reconnect_backoff_ms", 200),
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
+    # This is enough to pass over a silent name server, and ends before a call's usual deadline.
+    ("grpc.dns_ares_query_timeout", 3_000),
     # Otherwise two channels to one address share a connection, and with it flow control.
     ("grpc.use_local_subchannel_pool", 1),
     # Streamkeep has its own retries, and a proxy in the environment is meant for web traffic.

@@ -70,6 +70,12 @@ class _Lookup:
         self.ended: Future[None] = Future()
         self.ended.set_running_or_notify_cancel()
 
+    async def wait(self, timeout_s: float) -> None:
+        if timeout_s > 0:
+            with suppress(TimeoutError):
+                async with RunningTimeout(timeout_s):
+                    await asyncio.wrap_future(self.ended)
+
 
 class _Name:
     """The outcomes of one name's lookups, of which one runs at a time."""
@@ -132,14 +138,23 @@ class Resolver:
         may_fall_back = or_last_known and bool(name.ips)
         if (lookup := name.refresh(REUSE_S)) is not None:
             patience_s = lookup.began_s + (RECOVERY_S if name.is_failing else HANG_S) - monotonic()
-            if (wait_s := patience_s if may_fall_back else TIMEOUT_S) > 0:
-                with suppress(TimeoutError):
-                    async with RunningTimeout(wait_s):
-                        await asyncio.wrap_future(lookup.ended)
+            await lookup.wait(patience_s if may_fall_back else TIMEOUT_S)
         failure = name.failure if lookup is None or lookup.ended.done() else "the name server does not answer"
         if failure and not may_fall_back:
             raise UnresolvedError(f"{NO_LOOKUP} for {host}: {failure}")
         return Found(name.ips, is_current=not failure)
+
+    async def is_slow(self, host: str) -> bool:
+        """Return whether a name's lookup hangs, although the previous one, if any, succeeded."""
+        name = self._name(host)
+        if name.failure or (lookup := name.refresh(REUSE_S)) is None:
+            return False
+        await lookup.wait(lookup.began_s + HANG_S - monotonic())
+        return not lookup.ended.done()
+
+    def knows(self, host: str) -> bool:
+        """Return whether a name has last known addresses."""
+        return bool(self._name(host).ips)
 
     def remember(self, cluster_id: str, addresses: Iterable[str]) -> None:
         """Note that each host:port belongs to this cluster, and start the lookups that are due."""
