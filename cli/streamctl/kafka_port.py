@@ -20,10 +20,17 @@ async def find_kafka_port(addresses: Sequence[str]) -> str | None:
 
 
 async def _speaks_kafka(address: str) -> bool:
-    host, _, port = address.rpartition(":")
+    # The command could not exit while a lookup of asyncio's hangs.
+    from streamkeep_common.seams.tcp.addresses import connect
+    from streamkeep_common.seams.tcp.resolver import RESOLVER, host_of
+
+    reader = asyncio.StreamReader()
     try:
         async with asyncio.timeout(_TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+            found = await RESOLVER.resolve(host_of(address), or_last_known=False)
+            writer = await connect(
+                address, found.ips, lambda: asyncio.StreamReaderProtocol(reader), _TIMEOUT_S
+            )
             try:
                 writer.write(_REQUEST)
                 header = await reader.readexactly(8)

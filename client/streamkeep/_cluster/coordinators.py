@@ -33,7 +33,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.methods import GET_METADATA
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.clock import Clock
-from streamkeep_common.seams.failures import NO_SUCH_NAME, SERVER_EXPIRED
+from streamkeep_common.seams.failures import NO_LOOKUP, NO_SUCH_NAME, SERVER_EXPIRED
 from streamkeep_common.seams.network import RpcError, Status, UnaryMethod
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, GetMetadataResponse
 
@@ -232,9 +232,7 @@ class Coordinators:
             of_kind = (error for error in failures.values() if isinstance(error, kind))
             chosen = next((error for error in of_kind if _SILENT not in error.message), None)
             if isinstance(chosen, NotActiveError):
-                expired = [each.message for each in failures.values() if SERVER_EXPIRED in each.message]
-                doubt = f", unless it is one that cannot be asked: {expired[0]}" if expired else ""
-                return NoQuorumError(f"none of the coordinators at {tried} is active{doubt}")
+                return _none_active(failures)
             if chosen is not None and not self.cluster_id and any(each in chosen.message for each in _CLOSED):
                 return type(chosen)(
                     f"no coordinator at {tried} could answer: {chosen.message}. {_WRONG_PORT}"
@@ -292,6 +290,20 @@ class Coordinators:
             active = [coordinator.address for coordinator in response.coordinators if coordinator.active]
             if active and not response.stale:
                 self._addresses.active = active[0]
+
+
+def _none_active(failures: Mapping[str, StreamkeepError]) -> NoQuorumError:
+    """Say that only standbys have answered, and why the active coordinator may be out of reach."""
+    message = f"none of the coordinators at {', '.join(failures)} is active"
+    doubt = f"{message}, unless it is one that cannot be asked"
+    named_active = {each.active_address for each in failures.values()}
+    for address, error in failures.items():
+        if SERVER_EXPIRED in error.message:
+            return NoQuorumError(f"{doubt}: {error.message}")
+        if address in named_active and NO_LOOKUP in error.message:
+            advice = "Check DNS, and restart no server until names resolve again."
+            return NoQuorumError(f"{doubt}: {error.message}", advice=advice)
+    return NoQuorumError(message)
 
 
 def _no_listener(error: StreamkeepError) -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
+from streamkeep._cluster.connections import Purpose
 from streamkeep.errors import (
     ClusterMismatchError,
     InvalidQuorumChangeError,
@@ -17,7 +19,8 @@ from streamkeep.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.methods import BROKER_SERVICE, GET_METADATA
-from streamkeep_common.seams import Service
+from streamkeep_common.seams import RpcError, Service, Status
+from streamkeep_common.seams.failures import NO_LOOKUP
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 from tests.unit.sdk.fakes.quorum import FakeQuorum, with_quorum
 
@@ -107,6 +110,19 @@ async def test_coordinators_that_name_each_other_are_not_asked_in_a_frenzy(quoru
     with pytest.raises(NoQuorumError, match=r"none of the coordinators at .* is active"):
         await admin.create_topic("t", wait=False)
     assert sum(coordinator.asked["create"] for coordinator in quorum.coordinators.values()) < 150
+
+
+@with_quorum
+async def test_an_active_coordinator_whose_name_does_not_resolve_is_not_called_down(
+    quorum: FakeQuorum,
+) -> None:
+    admin = quorum.admin("two:7101", request_timeout_ms=3_000)
+    active = admin._client.connections.channel("one:7101", Purpose.CONTROL)
+    with (
+        patch.object(active, "call", side_effect=RpcError(Status.UNAVAILABLE, f"{NO_LOOKUP} for one")),
+        pytest.raises(NoQuorumError, match=f"{NO_LOOKUP} for one. Check DNS"),
+    ):
+        await admin.create_topic("t", wait=False)
 
 
 @with_quorum
