@@ -9,6 +9,8 @@ from streamkeep_proto.v1 import errors_pb2
 MISSING_TOPIC = f"{UnknownTopicError.advice} A topic also appears missing if ACLs do not allow describing it."
 """The same for a missing topic and a hidden one, so that it reveals neither."""
 
+_ADVERTISED = "A leader is reached at the address that the broker advertises, not at the bootstrap address."
+
 
 def advised_error(error: errors_pb2.Error) -> StreamkeepError:
     """Like `from_proto`, but the advice to create a topic also mentions ACLs."""
@@ -23,8 +25,8 @@ def raise_advised(error: errors_pb2.Error) -> None:
         raise advised_error(error)
 
 
-def leader_failure(error: StreamkeepError) -> str:
-    """Describe a failed request to a partition's leader, whose address the user has never given."""
-    if NOT_CONNECTED not in error.message:
-        return str(error)
-    return f"{error} The address is the one that the broker advertises, not the bootstrap address."
+def with_address_advice(timeout: StreamkeepError) -> StreamkeepError:
+    """If a partition's leader was unreachable, say where its address came from: the user never gave it."""
+    if NOT_CONNECTED in timeout.message:
+        timeout.advice = f"{_ADVERTISED} {timeout.advice}"
+    return timeout

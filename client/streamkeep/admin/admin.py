@@ -22,7 +22,7 @@ from typing import Literal, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from streamkeep._cluster.advice import advised_error, leader_failure, raise_advised
+from streamkeep._cluster.advice import advised_error, raise_advised, with_address_advice
 from streamkeep._cluster.client import BROKER_TIMEOUT_S, Client, client_for
 from streamkeep._cluster.cluster_view import TopicView
 from streamkeep._cluster.coordinators import Target
@@ -1447,8 +1447,8 @@ class ClusterAdmin:
             if not error.retriable:
                 raise error
         if failed:
-            obstacles = [f"{each}: {leader_failure(error)}" for each, error in failed.items()]
-            raise timed_out("not all partitions were served", timeout_s, obstacles)
+            obstacles = [f"{topic_partition}: {error}" for topic_partition, error in failed.items()]
+            raise with_address_advice(timed_out("not all partitions were served", timeout_s, obstacles))
 
     async def _topics_since(self, since: Mapping[str, int], timeout_s: float) -> list[TopicView]:
         """Return the metadata of each topic in `since`, at least as new as the metadata log index given for
