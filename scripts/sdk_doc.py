@@ -86,7 +86,7 @@ as the result for a record, a partition or an item of an admin call.
 """
 
 SHOWN_WITH_FIELDS = {
-    *("ColumnError", "Notice", "ScanStats", "Job", "Jobs"),
+    *("ColumnError", "Notice", "ScanStats", "Job", "Jobs", "NotReadyError", "NotOwnerError"),
     *("Metrics", "Stream", "Table", "Process", "Windows", "WindowResults", "WindowTable", "Window", "Driver"),
     *("TopologyError", "ProcessingError", "StateError", "OpenTransaction", "VerifiedPartition", "Status"),
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),

@@ -74,7 +74,7 @@ it above; see [TLS and authentication](../operations/security.md).
 that list things. `-o json` and `-o yaml` are for programs: later versions may add fields, but do not rename
 or remove any. Each command's structure is shown below. There, `text`, `number` and `flag` (a boolean) are
 types, `?` marks a value that can be null, a list shows one representative item, and a key in `<>` stands for
-any number of keys.
+any number of keys. `as in` names a command that has the same member.
 
 **Exit codes.** {exit_codes}.
 
@@ -225,7 +225,7 @@ def _without_repeats(shape: Shape, path: str, described: dict[str, str]) -> Shap
     members = {}
     for name, value in shape.items():
         first = described.setdefault(f"{name}: {value}", path) if "\n" in _json(value) else path
-        members[name] = _without_repeats(value, path, described) if first == path else f"as in `{first}`"
+        members[name] = _without_repeats(value, path, described) if first == path else f"as in {first}"
     return members
 
 
