@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
@@ -32,8 +33,8 @@ from streamkeep_common.seams import Clock
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_watched
 from streamkeep_proto.v1.records_pb2 import LogSegment
 
-REPLAYED_AT_ONCE_BYTES = 256 << 10
-"""The number of bytes replayed before yielding to the event loop."""
+REPLAYED_AT_ONCE_BYTES = 32 << 10
+"""The number of bytes replayed before yielding to the event loop. That can be 500 batches."""
 RETRY_S = 0.5
 """The delay before retrying a failed read of an internal topic."""
 
@@ -70,6 +71,7 @@ class InternalTopic:
         self._is_started = False
         self._logs: dict[int, _LeaderLog] = {}
         self._loads: dict[int, asyncio.Task[None]] = {}
+        self._turn = asyncio.Lock()
 
     def start(self) -> None:
         """Start reporting leadership changes to the coordinator. Calling this again has no effect."""
@@ -104,7 +106,7 @@ class InternalTopic:
             self._loads[number] = run_watched(self._load(number, log), self._on_failure)
 
     async def _load(self, number: int, log: _LeaderLog) -> None:
-        await log.replay(partial(self._host.replay, number))
+        await log.replay(partial(self._host.replay, number), self._turn)
         await self._host.restore(number)
         self._host.loaded(number)
 
@@ -133,10 +135,11 @@ class _LeaderLog:
         self._is_closed = False
         partition.add_reader(self)
 
-    async def replay(self, apply: Callable[[Iterable[Record]], None]) -> None:
+    async def replay(self, apply: Callable[[Iterable[Record]], None], turn: asyncio.Lock) -> None:
         """Pass the records from before this leader epoch to `apply`, one batch at a time.
 
-        Waits for each batch to be replicated first.
+        Waits for each batch to be replicated first. The partitions that load together share `turn`, so that
+        only one continues in each iteration of the event loop. Otherwise they would hold up the heartbeats.
         """
         log = self.partition.log
         offset, cursor = log.log_start_offset, ReadCursor(verifies_all=True)
@@ -159,7 +162,8 @@ class _LeaderLog:
                     records = decode_batch(batch, check=False)
                     keys = records.keys or [None] * len(records.values)
                     apply((key or b"", value) for key, value in zip(keys, records.values, strict=True))
-            await asyncio.sleep(0)
+            async with turn if offset < end_offset else nullcontext():
+                await asyncio.sleep(0)
         self.partition.remove_reader(self)
 
     def close(self) -> None:

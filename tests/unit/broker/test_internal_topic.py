@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -110,13 +111,13 @@ async def test_a_topic_that_is_deleted_is_led_no_more(cluster: Cluster) -> None:
 
 
 class Only(list[Partition]):
-    """The partition that a test has in its hand, as the only one of its broker."""
+    """The partitions that a test has in its hand, as the only ones of its broker."""
 
     on_leadership: list[Any]
 
 
-def start_in(world: Led) -> tuple[InternalTopic, KeptState]:
-    partitions = Only([world.partition])
+def start_in(world: Led, *others: Led) -> tuple[InternalTopic, KeptState]:
+    partitions = Only(each.partition for each in (world, *others))
     world.partition.on_leadership = partitions.on_leadership = []
     failures: list[Exception] = []
     state = KeptState()
@@ -152,6 +153,28 @@ async def test_what_is_above_the_high_watermark_is_not_replayed_and_keeps_the_st
         world.follow(follower_id)
     await turns()
     assert (state.events, state.values) == ([("elected", 0, 1), ("loaded", 0)], {b"": b"old"})
+
+
+async def test_partitions_that_load_together_leave_the_event_loop_time_for_heartbeats() -> None:
+    worlds, batches = [Led() for _ in range(3)], 2_000
+    for number, world in enumerate(worlds):
+        world.log.partition = number
+        for _ in range(batches):
+            append_values(world.log, [b"about as long as a committed offset"])
+        world.flush()
+        world.apply(image())
+        for follower_id in (2, 3):
+            world.follow(follower_id)
+    _, state = start_in(*worlds)
+    state.replay, state.restore = Mock(), AsyncMock()
+    replayed = []
+    while state.restore.call_count < len(worlds):
+        await asyncio.sleep(0)
+        replayed.append(state.replay.call_count - sum(replayed))
+        assert len(replayed) < batches, "the loads do not end"
+    first, *later = filter(None, replayed)
+    assert sum(replayed) == batches * len(worlds)
+    assert first <= 600 * len(worlds) and max(later) <= 600
 
 
 async def test_a_new_epoch_of_the_same_leader_begins_anew() -> None:
