@@ -208,13 +208,16 @@ def _accuse(
 ) -> dict[Machine, SetAside]:
     """Return the suspects with broken links and then, within a minority, the machines with degraded disks."""
     accused: dict[Machine, SetAside] = {}
+    blamed = {each.machine for each in patients.values() if each.mark and each.mark.cause == BROKEN_LINK}
+    # Mere doubt must not shift the blame to a link's other end: a verdict makes the other brokers busy.
+    unexplained = [link for link in found.broken if blamed.isdisjoint(_ends(patients, link))]
     for at, machine in enumerate(suspects):
         own = [
             link
             for link in found.doubtful
             if machine in (ends := _ends(patients, link)) and ends.isdisjoint(suspects[:at])
         ]
-        if not set(own).isdisjoint(found.broken):
+        if not set(own).isdisjoint(found.broken if machine in blamed else unexplained):
             accused[machine] = SetAside(cause=BROKEN_LINK, reason=describe_links(own, found))
     for broker_id, disk in found.degraded.items():
         machine = patients[broker_id].machine

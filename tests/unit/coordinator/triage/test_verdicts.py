@@ -122,6 +122,17 @@ def test_the_other_end_takes_over_when_it_explains_more():
     assert bench.run(4) == {1}
 
 
+@pytest.mark.parametrize("late", [(1, 3), (3, 1), (1, COORDINATOR)])
+def test_one_late_answer_does_not_shift_the_blame_to_the_other_end(late):
+    bench = Bench()
+    bench.cut((1, 2))
+    assert bench.run(4) == {2}
+    bench.cut(late)
+    bench.run(2)
+    del bench.cuts[late]
+    assert bench.run(2 * HOLD_S) == {2} and bench.verdicts_given == 1
+
+
 def test_the_end_that_gets_no_metadata_is_the_one_to_go():
     bench = Bench()
     bench.cut((1, 2), (2, 1), (1, COORDINATOR))
