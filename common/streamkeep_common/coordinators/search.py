@@ -28,6 +28,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.failures import NO_LOOKUP
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
 T = TypeVar("T")
@@ -197,7 +198,8 @@ class Search(Generic[T]):
                 attempt.is_late = True
                 self._addresses.failed(attempt.address)
                 # Do not overwrite an earlier error that says more than a timeout does.
-                if isinstance(self.failures.get(attempt.address, _NOTHING), _GONE):
+                earlier = self.failures.get(attempt.address, _NOTHING)
+                if isinstance(earlier, _GONE) and NO_LOOKUP not in earlier.message:
                     silence = TimedOutError(f"the coordinator at {attempt.address} is not responding")
                     self._note(attempt.address, silence)
         return any(not attempt.is_late for attempt in self._attempts)

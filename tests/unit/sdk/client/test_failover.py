@@ -126,6 +126,18 @@ async def test_an_active_coordinator_whose_name_does_not_resolve_is_not_called_d
 
 
 @with_quorum
+async def test_a_failed_lookup_is_reported_although_the_next_one_still_hangs(quorum: FakeQuorum) -> None:
+    async def fail_slowly(*_: object, **__: object) -> None:
+        await asyncio.sleep(2)
+        raise RpcError(Status.UNAVAILABLE, f"{NO_LOOKUP} for one")
+
+    admin = quorum.admin("one:7101", request_timeout_ms=3_000)
+    channel = admin._client.connections.channel("one:7101", Purpose.CONTROL)
+    with patch.object(channel, "call", fail_slowly), pytest.raises(UnavailableError, match=NO_LOOKUP):
+        await admin.list_topics()
+
+
+@with_quorum
 async def test_a_create_whose_answer_was_lost_succeeds_when_made_again(quorum: FakeQuorum) -> None:
     admin = quorum.admin()
     quorum["one"].lose_answers = 1
