@@ -152,7 +152,9 @@ def _without_repeated_parameters(methods: dict[str, str]) -> Iterator[str]:
     for name, text in methods.items():
         found = re.search(r"\(\n((?:    .*\n){5,})\)(.*)", text)
         if found and first.setdefault(found[1], name) != name:
-            yield text.replace(found[0], f"(self, ...){found[2]}  # parameters of `{first[found[1]]}`", 1)
+            yield text.replace(
+                found[0], f"(self, *args, **kwargs){found[2]}  # parameters of `{first[found[1]]}`", 1
+            )
         else:
             yield text
 
@@ -212,7 +214,7 @@ def _call(name: str, function: Callable[..., Any], twin: Any) -> str:
     if len(line) <= WIDTH:
         return line
     if callable(twin) and parameters == _parameters(inspect.signature(twin)):
-        return f"{name}(self, ...){end}"
+        return f"{name}(self, *args, **kwargs){end}"
     return f"{name}(\n" + indent(",\n".join([*parameters, ""]), "    ") + f"){end}"
 
 
