@@ -28,7 +28,7 @@ def ignore_groups(is_affected):
 
 
 def expire_named_offsets():
-    return patch.object(offsets, "retained_for", lambda _: ())
+    return patch.object(offsets, "may_retain_for", lambda _topic, _group: False)
 
 
 MUTANTS = (
