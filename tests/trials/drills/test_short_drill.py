@@ -10,6 +10,7 @@ from tests.support.source import ROOT
 
 
 @pytest.mark.process
+@pytest.mark.timeout(900)
 def test_the_shop_survives_a_short_walk(tmp_path):
     walk = ["--steps", "undelete", "--seed", "2", "--brokers", "1"]
     done = subprocess.run(
