@@ -1,4 +1,4 @@
-"""Scenarios of the metadata machine, the Raft core, groups and transactions, each a script with its trace.
+"""Scenarios of the metadata machine, Raft, groups, transactions and the arbiter: scripts with their traces.
 
 REWRITE=1 writes the traces anew; review them as a diff.
 """
@@ -11,7 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.golden import group_scenario, metadata_scenario, raft_script, transaction_scenario
+from tests.golden import (
+    arbiter_scenario,
+    group_scenario,
+    metadata_scenario,
+    raft_script,
+    transaction_scenario,
+)
 
 
 def scripts(kind: str) -> list[Path]:
@@ -47,3 +53,8 @@ def test_a_groups_host_does_what_the_scenario_says(path: Path) -> None:
 @pytest.mark.parametrize("path", scripts("transactions"), ids=lambda path: path.stem)
 def test_a_transactions_host_does_what_the_scenario_says(path: Path) -> None:
     judge(path, transaction_scenario.run_script)
+
+
+@pytest.mark.parametrize("path", scripts("arbiter"), ids=lambda path: path.stem)
+def test_the_share_groups_arbiter_does_what_the_scenario_says(path: Path) -> None:
+    judge(path, arbiter_scenario.run_script)
