@@ -659,6 +659,7 @@ class QueueInfo(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     OUTCOMES_FIELD_NUMBER: _builtins.int
     DEAD_LETTERED_FIELD_NUMBER: _builtins.int
+    IS_NEAR_LIMIT_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -699,6 +700,8 @@ class QueueInfo(_message.Message):
     """The host has not heard some partition's current end from its leader, so `backlog` and `dead` may be too low."""
     dead_lettered: _builtins.int
     """The number of records that a share group has finished with a dead letter."""
+    is_near_limit: _builtins.bool
+    """The queue is at least half-way to `is_at_limit`. Hosts of 0.5.0 and earlier leave this unset."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created, or last redefined."""
@@ -757,10 +760,11 @@ class QueueInfo(_message.Message):
         partitions: _abc.Iterable[Global___QueuePartitionInfo] | None = ...,
         outcomes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         dead_lettered: _builtins.int = ...,
+        is_near_limit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
@@ -922,6 +926,7 @@ class QueueChange(_message.Message):
     BLOCKED_FIELD_NUMBER: _builtins.int
     WORKED_IN_MIRROR_FIELD_NUMBER: _builtins.int
     LETTERS_FIELD_NUMBER: _builtins.int
+    SPANS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic to which the offsets refer; empty while the topic does not exist."""
     dead_letters_id: _builtins.bytes
@@ -1005,6 +1010,10 @@ class QueueChange(_message.Message):
     def tried(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The holders on which it failed or was lost. Each sets the bit of its number modulo 32."""
 
+    @_builtins.property
+    def spans(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueSpan]:
+        """The spans that have changed. Requires the feature level of schedules."""
+
     def __init__(
         self,
         *,
@@ -1032,16 +1041,85 @@ class QueueChange(_message.Message):
         blocked: _builtins.int | None = ...,
         worked_in_mirror: _builtins.int = ...,
         letters: _builtins.int = ...,
+        spans: _abc.Iterable[Global___QueueSpan] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "blocked", b"blocked"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "letters", b"letters", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "letters", b"letters", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "spans", b"spans", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked: _TypeAlias = _typing.Literal["blocked"]  # noqa: Y015
     _WhichOneofArgType__blocked: _TypeAlias = _typing.Literal["_blocked", b"_blocked"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__blocked) -> _WhichOneofReturnType__blocked | None: ...
 
 Global___QueueChange: _TypeAlias = QueueChange  # noqa: Y015
+
+@_typing.final
+class QueueSpan(_message.Message):
+    """Offsets of one partition whose jobs for later have no rows. A committed record from `start` up to `end` is
+    *asleep*, and so unfinished, if
+    - its last header `streamkeep.due` is 13 digits, which are its due time,
+    - (due time, offset) is at least (`mark_ms`, `mark_offset`), and
+    - its due time minus its timestamp is from `min_wait_ms` to `max_wait_ms`.
+    Times are in ms since 1970-01-01 UTC.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    BASE_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    JOBS_FIELD_NUMBER: _builtins.int
+    MARK_MS_FIELD_NUMBER: _builtins.int
+    MARK_OFFSET_FIELD_NUMBER: _builtins.int
+    NEXT_MS_FIELD_NUMBER: _builtins.int
+    LAST_MS_FIELD_NUMBER: _builtins.int
+    MIN_WAIT_MS_FIELD_NUMBER: _builtins.int
+    MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition, from 0."""
+    base: _builtins.int
+    """The offset at which the span was opened, which identifies it in its partition."""
+    start: _builtins.int
+    """No record from `base` up to this offset is asleep."""
+    end: _builtins.int
+    """The offset after its last record, at most 2^20 beyond `base`."""
+    jobs: _builtins.int
+    """The number of records that are asleep, or were when they were deleted; 0 removes the span."""
+    mark_ms: _builtins.int
+    """The records before this due time and `mark_offset` were woken, or never slept."""
+    mark_offset: _builtins.int
+    """See `mark_ms`."""
+    next_ms: _builtins.int
+    """No sleeping record is due before this time."""
+    last_ms: _builtins.int
+    """No sleeping record is due after this time."""
+    min_wait_ms: _builtins.int
+    """The queue's delay when the span was opened."""
+    max_wait_ms: _builtins.int
+    """How long the topic was sure to keep a record when the span was opened, at most 365 days."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        base: _builtins.int = ...,
+        start: _builtins.int = ...,
+        end: _builtins.int = ...,
+        jobs: _builtins.int = ...,
+        mark_ms: _builtins.int = ...,
+        mark_offset: _builtins.int = ...,
+        next_ms: _builtins.int = ...,
+        last_ms: _builtins.int = ...,
+        min_wait_ms: _builtins.int = ...,
+        max_wait_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "end", b"end", "jobs", b"jobs", "last_ms", b"last_ms", "mark_ms", b"mark_ms", "mark_offset", b"mark_offset", "max_wait_ms", b"max_wait_ms", "min_wait_ms", b"min_wait_ms", "next_ms", b"next_ms", "partition", b"partition", "start", b"start"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueSpan: _TypeAlias = QueueSpan  # noqa: Y015
 
 @_typing.final
 class QueueCursor(_message.Message):
