@@ -21,6 +21,7 @@ from streamkeep_broker.groups.heartbeats.members import HeartbeatMembers, check_
 from streamkeep_broker.groups.membership import check_name
 from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.queues.frames import FrameCache
+from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
 from streamkeep_broker.groups.queues.queues import Queues
 from streamkeep_broker.groups.records import Change, from_record
 from streamkeep_broker.groups.shares.groups import ShareGroups
@@ -31,6 +32,7 @@ from streamkeep_broker.hosting.store import Record, ShardLog
 from streamkeep_broker.replication.hints import leader_hint
 from streamkeep_common.errors import GroupLoadingError, StreamkeepError, to_proto
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, Error
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, GroupInfo, TopicOffsets
@@ -44,14 +46,16 @@ GROUPS_AT_ONCE = 100
 class GroupShard:
     """Holds the groups of one `__consumer_offsets` partition that this broker leads."""
 
-    def __init__(self, log: ShardLog, environment: GroupEnvironment, frames: FrameCache) -> None:
+    def __init__(
+        self, log: ShardLog, environment: GroupEnvironment, frames: FrameCache, streams: LeaderStreams
+    ) -> None:
         self.store = GroupStore(log, on_change=self._changed)
         self._environment = environment
         self._orphans = OrphanAborts(self.store, environment.abort_transaction)
         self.consumers = ConsumerGroups(self.store, self._orphans, environment)
         self.heartbeats = HeartbeatMembers(self.store, self.consumers, environment)
         self.classic = ClassicGroups(self.store, environment)
-        self.queues = Queues(self.store, self.consumers, environment, frames)
+        self.queues = Queues(self.store, self.consumers, environment, frames, streams)
         self.shares = ShareGroups(self.store, self.consumers, environment)
 
     def commit(
@@ -173,6 +177,8 @@ class GroupHost(Host[GroupShard]):
         self.retention_clock = environment.retention_clock
         self._environment = environment
         self._frames = FrameCache()
+        self._tasks = BackgroundTasks("a fetch stream of the idle queues", environment.on_failure)
+        self._streams = LeaderStreams(environment, self._tasks)
 
     def find(self, key: str) -> GroupShard:
         check_name("a group name", key)
@@ -191,6 +197,7 @@ class GroupHost(Host[GroupShard]):
         for shard in self:
             shard.queues.stop()
             shard.shares.stop()
+        self._tasks.cancel()
 
     def add_leader_hint(self, group: str, error: Error) -> None:
         """If `error` is NOT_LEADER, add the group's host to it, so the client can retry there."""
@@ -203,7 +210,7 @@ class GroupHost(Host[GroupShard]):
         return shard.queues.restore()
 
     def _create_shard(self, log: ShardLog) -> GroupShard:
-        return GroupShard(log, self._environment, self._frames)
+        return GroupShard(log, self._environment, self._frames, self._streams)
 
 
 def fail_remaining(

@@ -18,6 +18,7 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
 from streamkeep_broker.groups.queues.letter_writer import LetterWriter
 from streamkeep_broker.groups.queues.links import Link, NoQuota, QueueStream, Quota, share_outcomes
 from streamkeep_broker.groups.queues.portable import export_state, import_state
@@ -48,6 +49,8 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
 from streamkeep_proto.v1.queues_pb2 import QueueChange, QueueRequest, Settlement
 
 COMMIT_INTERVAL_S = 1.0
+REST_S = 10.0
+"""The interval of maintenance for a queue that has no members, while its state does not change."""
 MAX_FRESH_S = 60.0
 """How long a cached batch of a compacted topic is used at most, before it is fetched again."""
 WRITE_RETRY_S = 0.1
@@ -85,6 +88,7 @@ class HostedQueue:
         environment: GroupEnvironment,
         *,
         cache: FrameCache,
+        shared_streams: LeaderStreams,
     ) -> None:
         assert group.queue is not None, "the group is a queue"
         self.group = group
@@ -95,7 +99,12 @@ class HostedQueue:
         self.dispatcher = Dispatcher(self.definition, self.state, name=group.name)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
         self.reader = TopicReader(
-            self, environment, cache, self._tasks, is_for_share_group=bool(self.definition.share_group)
+            self,
+            environment,
+            cache,
+            self._tasks,
+            shared_streams=shared_streams,
+            is_for_share_group=bool(self.definition.share_group),
         )
         self.letter_writer = LetterWriter(self, store, environment)
         self._store = store
@@ -103,7 +112,8 @@ class HostedQueue:
         self._environment = environment
         self._cache = cache
         self._woken = AutoResetEvent()
-        self._commit_due_s = self._stale_at_s = 0.0
+        self._commit_due_s = self._stale_at_s = self._rests_until_s = 0.0
+        self._committed_version = journal.version
         self._was_at_limit = False
         self._finished_count = 0
         self._exported: tuple[object, tuple[QueueChange, bool]] | None = None
@@ -360,6 +370,9 @@ class HostedQueue:
         This forgets records that retention has deleted, frees cached batches that are no longer needed, and
         saves the queue's progress as the group's committed offsets.
         """
+        now_s = self._environment.clock.monotonic()
+        if now_s < self._rests_until_s and self._is_idle:
+            return
         self.follow_topics()
         for partition, source in self.reader.sources.items():
             if source.log_start_offset != UNKNOWN:
@@ -369,11 +382,19 @@ class HostedQueue:
             _logger.warning("queue %s has too many unfinished records to read new ones", self.group.name)
         self._was_at_limit = self.dispatcher.is_at_limit
         self.flush()
-        if (now_s := self._environment.clock.monotonic()) >= self._commit_due_s:
+        if now_s >= self._commit_due_s:
             self._commit_due_s = now_s + COMMIT_INTERVAL_S
             self._commit_offsets()
+            self._committed_version = self._journal.version
         if now_s >= self._stale_at_s:
             self._stale_at_s = now_s + self._mark_compacted_stale()
+        self._rests_until_s = min(now_s + REST_S, self._stale_at_s)
+
+    @property
+    def _is_idle(self) -> bool:
+        """Whether the queue has no members, and the same state as when it last committed its offsets."""
+        has_members = self.group.members or self.state.holders or self.reader.reads_ahead
+        return not (has_members or self.state.has_change) and self._journal.version == self._committed_version
 
     def _mark_compacted_stale(self) -> float:
         """Have the cached batches of compacted topics fetched again. Return the seconds until the next call.

@@ -14,6 +14,7 @@ from streamkeep_broker.groups.pending_offsets import is_committing
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
 from streamkeep_broker.groups.queues.portable import check_state
 from streamkeep_broker.groups.queues.redefinition import (
     advice_on_change,
@@ -64,12 +65,18 @@ class Queues:
     """
 
     def __init__(
-        self, store: GroupStore, membership: Membership, environment: GroupEnvironment, cache: FrameCache
+        self,
+        store: GroupStore,
+        membership: Membership,
+        environment: GroupEnvironment,
+        cache: FrameCache,
+        shared_streams: LeaderStreams,
     ) -> None:
         self._store = store
         self._membership = membership
         self._environment = environment
         self._cache = cache
+        self._shared_streams = shared_streams
         self._hosted: dict[str, HostedQueue] = {}
 
     def __iter__(self) -> Iterator[HostedQueue]:
@@ -137,7 +144,13 @@ class Queues:
         journal = Journal()
         yield from journal.replay(group.queue_slots)
         self._hosted[group.name] = HostedQueue(
-            group, journal, self._store, self._membership, self._environment, cache=self._cache
+            group,
+            journal,
+            self._store,
+            self._membership,
+            self._environment,
+            cache=self._cache,
+            shared_streams=self._shared_streams,
         )
 
     # --- creation ---

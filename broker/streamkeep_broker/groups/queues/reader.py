@@ -3,36 +3,39 @@
 Each partition has a fetch subscription that prefetches from the queue's read position. A second, short-lived
 subscription fetches records that are needed and no longer cached. All batches are kept in the broker's
 `FrameCache`, which bounds their memory however many queues and partitions there are.
+
+Queues without members only watch their partitions, so they share their streams. Longer reads use the queue's
+own streams, where they delay no other queue.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from streamkeep_broker.groups.queues.frames import CachedFrames, DecodedFrames, Frame, FrameCache
+from streamkeep_broker.groups.queues.leader_streams import (
+    LeaderStream,
+    LeaderStreams,
+    Subscriber,
+    Subscription,
+)
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.store import GroupEnvironment
 from streamkeep_common import methods
-from streamkeep_common.broker_streams import exchange
 from streamkeep_common.errors import (
     CorruptDataError,
     OffsetOutOfRangeError,
     StreamkeepError,
-    UnavailableError,
     from_proto,
-    from_rpc,
     raise_if_error,
 )
-from streamkeep_common.fetch_stream import FetchStream
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.records import verify_batch
 from streamkeep_common.records.markers import AbortedBatches
-from streamkeep_common.seams.clock import Clock
-from streamkeep_common.seams.network import RpcError
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_proto.v1.broker_pb2 import (
     EARLIEST,
@@ -41,7 +44,7 @@ from streamkeep_proto.v1.broker_pb2 import (
     READ_COMMITTED,
     READ_UNCOMMITTED,
     FetchedPartition,
-    FetchResponse,
+    FetchStart,
     ListOffsetsPartition,
     ListOffsetsRequest,
 )
@@ -58,8 +61,6 @@ MAX_UNCONVERTED_RECORDS = 500
 Larger ones exceed the clients' default `max.poll.records`. They must be split, so their leaders convert them.
 """
 RETRY_S = 0.05
-DEAD_S = 3.0
-"""A leader sends a heartbeat twice a second, so a stream that is silent for this long is broken."""
 UNKNOWN = -1
 
 _logger = logging.getLogger(__name__)
@@ -102,57 +103,19 @@ class Source:
         """The end offset and the size of each prefetched batch that the queue has not passed yet."""
         self.ahead_bytes = self.credit_bytes = 0
         self.fetch_from = Cursor(0)
-        self.subscription: _Subscription | None = None
-        self.refetch: _Subscription | None = None
+        self.subscription: Subscription | None = None
+        self.refetch: Subscription | None = None
         self.is_verified = False
         """Whether the current leader has accepted the queue's fetch offset.
 
         If it has, the log was not truncated below that offset.
         """
         self.is_locating = False
+        self.silent_leader = 0
+        """The broker whose stream has gone silent since the partition's last response, or 0.
 
-
-class _Subscription(NamedTuple):
-    link: _Link
-    id: int
-
-
-class _Link(FetchStream[tuple[Source, int]]):
-    """The Fetch stream to one broker. Each subscription has its partition and its first offset."""
-
-    def __init__(
-        self,
-        broker_id: int,
-        clock: Clock,
-        handle: Callable[[_Subscription, Source, int, FetchedPartition], None],
-    ) -> None:
-        super().__init__(broker_id, clock, lambda: None, dead_s=DEAD_S)  # New leaders appear in the image.
-        self.broker_id = broker_id
-        self._handle = handle
-
-    def start(
-        self, source: Source, position: Cursor, credit_bytes: int, leader_epoch: int, *, keeps_rows: bool
-    ) -> _Subscription:
-        number = self.add((source, position.offset))
-        self.request().start.add(
-            subscription=number,
-            topic_id=source.topic_id,
-            partition=source.number,
-            offset=position.offset,
-            leader_epoch=leader_epoch,
-            last_read_epoch=position.leader_epoch,
-            credit_bytes=credit_bytes,
-            isolation=READ_COMMITTED,
-            max_unconverted_records=MAX_UNCONVERTED_RECORDS if keeps_rows else 0,
-        )
-        return _Subscription(self, number)
-
-    def on_fetched(self, subscriber: tuple[Source, int], fetched: FetchedPartition) -> None:
-        self._handle(_Subscription(self, fetched.subscription), *subscriber, fetched)
-
-    def on_answered(self, _response: FetchResponse, /) -> None:
-        if not self.subscriptions:
-            raise UnavailableError("the stream is no longer needed")
+        The cause may be one partition's stuck disk, so each queue tries that broker again on its own stream.
+        """
 
 
 class TopicReader:
@@ -165,6 +128,7 @@ class TopicReader:
         cache: FrameCache,
         tasks: BackgroundTasks,
         *,
+        shared_streams: LeaderStreams,
         is_for_share_group: bool = False,
     ) -> None:
         self.sources: dict[int, Source] = {}
@@ -178,7 +142,8 @@ class TopicReader:
         self._environment = environment
         self._cache = cache
         self._tasks = tasks
-        self._links: dict[int, _Link] = {}
+        self._own_streams = LeaderStreams(environment, tasks)
+        self._shared_streams = shared_streams
         self._with_new_frames: dict[int, None] = {}
         self._refetching: set[Source] = set()
         self._is_retrying = False
@@ -253,30 +218,45 @@ class TopicReader:
 
     def close(self) -> None:
         for source in self.sources.values():
+            self._unsubscribe(source)
             source.cached.clear()
 
     def _subscribe_all(self) -> None:
         for source in self.sources.values():
-            if source.subscription and source.subscription.link.broker_id != self._leader_of(source)[0]:
+            leader, _ = self._leader_of(source)
+            is_apart = self.reads_ahead or source.silent_leader == leader
+            streams = self._own_streams if is_apart else self._shared_streams
+            if source.subscription and source.subscription.link.broker_id != leader:
                 self._unsubscribe(source)
+            elif source.subscription and source.subscription.link.owner is not streams:
+                source.subscription.link.remove(source.subscription.id)
+                source.subscription = None
             if source.subscription is None and not source.is_locating:
                 if not source.ahead:
                     source.fetch_from = self._listener.cursor(source.partition)
                 source.credit_bytes = max(0, self._window_bytes - source.ahead_bytes)
-                source.subscription = self._subscribe(source, source.fetch_from, source.credit_bytes)
+                source.subscription = self._subscribe(source, source.fetch_from, source.credit_bytes, streams)
             self._grant_credit(source)
 
-    def _subscribe(self, source: Source, position: Cursor, credit_bytes: int) -> _Subscription | None:
+    def _subscribe(
+        self, source: Source, position: Cursor, credit_bytes: int, streams: LeaderStreams | None = None
+    ) -> Subscription | None:
         broker_id, leader_epoch = self._leader_of(source)
         if not broker_id:
             source.problem = "it has no leader"
             return None
-        if broker_id not in self._links:
-            self._links[broker_id] = _Link(broker_id, self._environment.clock, self._handle)
-            self._tasks.spawn(partial(self._run_link, self._links[broker_id]))
-        return self._links[broker_id].start(
-            source, position, credit_bytes, leader_epoch, keeps_rows=self._is_for_share_group
+        start = FetchStart(
+            topic_id=source.topic_id,
+            partition=source.number,
+            offset=position.offset,
+            leader_epoch=leader_epoch,
+            last_read_epoch=position.leader_epoch,
+            credit_bytes=credit_bytes,
+            isolation=READ_COMMITTED,
+            max_unconverted_records=MAX_UNCONVERTED_RECORDS if self._is_for_share_group else 0,
         )
+        subscriber = Subscriber(partial(self._handle, source, position.offset), partial(self._broken, source))
+        return (streams or self._own_streams).subscribe(broker_id, start, subscriber)
 
     def _unsubscribe(self, source: Source) -> None:
         for each in (source.subscription, source.refetch):
@@ -319,21 +299,15 @@ class TopicReader:
 
     # --- responses ---
 
-    async def _run_link(self, link: _Link) -> None:
-        try:
-            error = await exchange(await self._environment.peers.open(link.broker_id, methods.FETCH), link)
-        except RpcError as failure:
-            error = from_rpc(failure)
-        except StreamkeepError as failure:
-            error = failure
-        del self._links[link.broker_id]
-        for source, _ in list(link.subscriptions.values()):
-            self._failed(source, error)
+    def _broken(self, source: Source, stream: LeaderStream, error: StreamkeepError) -> None:
+        if stream.silence.calls:
+            source.silent_leader = stream.broker_id
+        self._failed(source, error)
 
     def _handle(
-        self, subscription: _Subscription, source: Source, first_offset: int, fetched: FetchedPartition
+        self, source: Source, first_offset: int, subscription: Subscription, fetched: FetchedPartition
     ) -> None:
-        decoded = self._cache.decoded
+        decoded, source.silent_leader = self._cache.decoded, 0
         try:
             if fetched.HasField("error"):
                 raise from_proto(fetched.error)
@@ -365,7 +339,7 @@ class TopicReader:
             source.fetch_from = Cursor(frame.next_offset, frame.leader_epoch)
             self._with_new_frames[source.partition] = None
 
-    def _take_refetched(self, source: Source, subscription: _Subscription, frames: list[Frame]) -> None:
+    def _take_refetched(self, source: Source, subscription: Subscription, frames: list[Frame]) -> None:
         if frames:
             subscription.link.remove(subscription.id)
             source.refetch = None
