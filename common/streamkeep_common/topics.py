@@ -38,6 +38,9 @@ It can never change, because transactional ids are hashed to these partitions.
 SCHEMAS_TOPIC = "__schemas"
 """The topic that stores the schema registry's state. Brokers treat it like any other."""
 
+CONNECT_TOPIC = "__connect"
+"""The topic that stores Connect's connectors. Brokers audit changes to them."""
+
 DIVERGED_SUFFIX = ".diverged"
 """The suffix of the topic that keeps the records that were truncated from another topic's log."""
 

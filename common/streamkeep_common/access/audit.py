@@ -18,6 +18,7 @@ from google.protobuf.message import Message
 from streamkeep_common.access.audit_file import AuditFile
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MIB
+from streamkeep_common.methods import PRODUCE
 from streamkeep_common.seams import CallInfo, Clock
 from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
@@ -100,6 +101,13 @@ class AuditLog:
             "outcome": _outcome(response),
         }
         self._write("administration", {**_call_fields(info, path), **fields})
+
+    def administrative_write(
+        self, info: CallInfo, topic: str, rule: str, request: Mapping[str, object], outcome: str
+    ) -> None:
+        """Write an audit event for records that are themselves an administrative change."""
+        fields = {"allowed": True, "rule": rule, "request": request, "topics": [topic], "outcome": outcome}
+        self._write("administration", {**_call_fields(info, PRODUCE.path), **fields})
 
     def login(self, info: CallInfo, path: str) -> None:
         if self._has_room("login", info):

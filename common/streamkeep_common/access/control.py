@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,6 +16,7 @@ from streamkeep_common.access.audit_file import AuditFile
 from streamkeep_common.access.caller import Caller, Policy
 from streamkeep_common.access.rules import NO_RULE, Rule, Rules
 from streamkeep_common.access.throttling import Throttling
+from streamkeep_common.authorization.terms import TOPIC, WRITE
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import ClusterImage, ScramVerifier
 from streamkeep_common.seams import CallInfo, Clock, Disk, RpcError, ServerStream, Service, Status, Workers
@@ -94,6 +95,17 @@ class AccessControl:
             and not (is_progress or request.validate_only)
         ):
             self._audit.offset_reset(info, path, request, response, self.policy.image())
+
+    def write_auditor(self, info: CallInfo, topic: str) -> Callable[[Mapping[str, object], str], None] | None:
+        """Return a function that audits an allowed write to `topic`, given its description and outcome.
+
+        Return None if this server does not audit this client's administration.
+        """
+        if self.is_enforcing:
+            grounds = [self.caller(info, "").decide(WRITE, TOPIC, topic).reason]
+        else:
+            grounds = self._audited_grounds(None, info, NO_RULE)
+        return partial(self._audit.administrative_write, info, topic, grounds[0]) if grounds else None
 
     def caller(self, info: CallInfo, path: str) -> Caller:
         return Caller(self.policy, self._audit, info, path)
