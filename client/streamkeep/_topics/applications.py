@@ -21,6 +21,7 @@ from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.topics import (
+    CONNECT_TOPIC,
     DIVERGED_SUFFIX,
     SCHEMAS_TOPIC,
     about_topic,
@@ -30,7 +31,6 @@ from streamkeep_common.topics import (
 )
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
-CONNECT_TOPIC: Final = "__connect"
 CONNECT_OFFSETS_TOPIC: Final = "__connect_offsets"
 
 Rows = Mapping[bytes, bytes]
@@ -48,6 +48,7 @@ class Application(NamedTuple):
     outputs: frozenset[str]
     state: frozenset[str]
     """Its own topics, which belong together with its offsets."""
+    dead_letters: str = ""
 
     @property
     def topics(self) -> frozenset[str]:
@@ -85,8 +86,9 @@ async def find_applications(topics: Collection[str], read: Read) -> list[Applica
             continue
         named = [each for each in topics if is_streams_topic(each, [name])]
         state = _texts(about.get("internal", named)) | {about_topic(name), offsets_topic(name)}
-        outputs = _texts(about.get("sinks")) | _texts([about.get("dead_letters")])
-        found.append(Application(name, _texts(about.get("sources")), outputs, state))
+        letters = _texts([about.get("dead_letters")])
+        outputs = _texts(about.get("sinks")) | letters
+        found.append(Application(name, _texts(about.get("sources")), outputs, state, "".join(letters)))
     return found
 
 

@@ -1,0 +1,106 @@
+"""Finds who may read dead letters, but not the topic whose records they copy."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.queues import list_queues
+from streamctl.text import seconds_text
+from streamkeep import StreamkeepError
+from streamkeep._topics.applications import Rows, find_applications, find_connectors, read_from
+from streamkeep._topics.denials import is_surely_unreadable
+from streamkeep.admin.share_groups import describe_configs
+from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
+from streamkeep_common.authorization.exposure import new_readers
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep import Acl
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo
+
+
+class Route(NamedTuple):
+    """The queue, group, connector or application `name` copies records of `source` to `dead_letters`."""
+
+    kind: str
+    name: str
+    source: str
+    dead_letters: str
+
+
+async def access_notices(cluster: Cluster, topics: Collection[str], *, timeout_s: float) -> list[Problem]:
+    """Return a notice for each route that widens access. `topics` are those that the user may describe."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            if not (acls := await cluster.admin.list_acls()):
+                return []
+            queues, programs = await asyncio.gather(_of_queues(cluster), _of_programs(cluster, topics))
+    except AuthenticationFailedError:
+        raise
+    except (StreamkeepError, TimeoutError) as error:
+        reason = str(error) or f"there was no answer in {seconds_text(timeout_s)}"
+        cluster.warn(f"Access to dead letters was not checked: {reason}")
+        return []
+    return list(widened([*queues, *programs], acls, set(topics)))
+
+
+def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str]) -> Iterator[Notice]:
+    for kind, name, source, letters in sorted(routes):
+        if source in topics and letters in topics and (gaining := new_readers(source, acls, letters, acls)):
+            yield Notice(
+                kind,
+                name,
+                f"{', '.join(gaining)} may read its dead letters in {letters}, but not the topic {source} "
+                "that they copy; use another dead-letter topic, or narrow the rules that "
+                f"`streamctl acl list --topic {letters}` shows",
+            )
+
+
+async def _of_queues(cluster: Cluster) -> list[Route]:
+    return [
+        route
+        for route in await asyncio.gather(*map(partial(_of_queue, cluster), await list_queues(cluster)))
+        if route is not None
+    ]
+
+
+async def _of_queue(cluster: Cluster, info: QueueInfo) -> Route | None:
+    group, source = info.definition.share_group, info.definition.topic
+    if not group:
+        return Route("queue", info.queue, source, info.definition.dead_letters)
+    try:
+        configs = await describe_configs(cluster.client, group, timeout_s=cluster.client.request_timeout_s)
+    except AuthorizationFailedError as error:
+        cluster.warn(f"Access to the dead letters of {info.queue} was not checked: {error.message}")
+        return None
+    copies = configs.get(COPY_RECORD) == "true"
+    return Route("group", group, source, configs.get(DEAD_LETTER_TOPIC, "")) if copies else None
+
+
+async def _of_programs(cluster: Cluster, topics: Collection[str]) -> list[Route]:
+    unread: list[str] = []
+
+    async def read(topic: str) -> Rows:
+        if await is_surely_unreadable(cluster.client, topic):
+            unread.append(topic)
+            return {}
+        return await read_from(cluster.client, topic)
+
+    routes = [
+        Route("application", each.name, source, each.dead_letters)
+        for each in await find_applications(topics, read)
+        for source in each.inputs
+    ]
+    routes += [
+        Route("connector", each.name, source, each.dead_letters)
+        for each in await find_connectors(topics, read)
+        for source in (filter(each.reads, topics) if each.dead_letters else ())
+    ]
+    if unread:
+        cluster.warn(f"Access to dead letters was not checked in full without `read` on {', '.join(unread)}")
+    return routes
