@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
+from streamkeep_broker.tier.erasure import may_have_removed_records
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import pending_bytes
 from streamkeep_broker.tier.state import ONLY_ON_DISK, TierState
@@ -72,7 +73,9 @@ class TierService:
         assert leading is not None
         end_offset = partition.high_watermark if target.end_offset == -1 else target.end_offset
         leading.upload_target = max(leading.upload_target, min(end_offset, partition.log.log_end_offset))
-        return RequestedUpload(end_offset=end_offset)
+        is_erasing = target.erases and may_have_removed_records(partition.tier, leading)
+        leading.is_erasure_asked |= is_erasing
+        return RequestedUpload(end_offset=end_offset, is_erasing=is_erasing)
 
     async def repair(self, request: RepairUploadsRequest, _call: CallInfo) -> RepairUploadsResponse:
         _check_size(len(request.partitions))

@@ -78,6 +78,10 @@ class Leading:
     retention_at_s: float = 0.0
     sweep_at_s: float | None = None
     is_starting_over: bool = False
+    removed_before_upload: int | None = None
+    """How many records compaction had removed when this leader last uploaded the whole log, if it has."""
+    is_erasure_asked: bool = False
+    """Whether a backup waits for objects without the records that compaction has removed."""
     repair: Repair | None = None
     releasable: tuple[int, int] = (0, 0)
     """The offset below which the disks need not keep the log, and the greatest timestamp below it."""

@@ -43,10 +43,13 @@ def upload_limit(log: PartitionLog) -> int:
     return min(log.last_stable_offset, log.compaction_limit) if log.is_mirror else log.last_stable_offset
 
 
-def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
-    """Return the next upload, or None if there is nothing to upload."""
+def plan_upload(log: PartitionLog, pointer: TierRecord, *, erases: bool = False) -> Plan | None:
+    """Return the next upload, or None if there is nothing to upload.
+
+    With `erases`, a compacted log replaces its objects as soon as its sealed segments reach their end.
+    """
     ready = _ready(log)
-    if _must_start_over(log, pointer, ready):
+    if _must_start_over(log, pointer, ready, erases=erases):
         start_offset = log.log_start_offset
         return Plan(
             start_offset, [each for each in ready if each.next_offset > start_offset], starts_over=True
@@ -69,7 +72,9 @@ def _ready(log: PartitionLog) -> list[Segment]:
     return [it for it in log.sealed_segments() if it is not log.segments[-1] and it.next_offset <= limit]
 
 
-def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment]) -> bool:
+def _must_start_over(
+    log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment], *, erases: bool
+) -> bool:
     """Return whether what is in the bucket must be replaced by a copy of the whole log."""
     end_offset = ready[-1].next_offset if ready else 0
     if not pointer.is_backup_only:
@@ -79,7 +84,7 @@ def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Seg
         return True
     if end_offset <= log.log_start_offset or end_offset < pointer.end_offset:
         return False
-    if pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
+    if erases or pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
         return True
     # A mirror stores batches that its source has compacted, which says nothing about its own earlier ones.
     compacted_end = log.compacted.cleaned_end if log.is_mirror else log.compacted.compacted_end

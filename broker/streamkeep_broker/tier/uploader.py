@@ -13,6 +13,7 @@ from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.tier import adoption, repair
 from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
+from streamkeep_broker.tier.erasure import is_erasure_due
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
 from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_again, plan_upload, upload_limit
 from streamkeep_broker.tier.state import SETTLED, UNSETTLED, TierState
@@ -65,14 +66,19 @@ class Uploader:
 
     def look_at(self, tier: PartitionTier, leading: Leading) -> None:
         """Roll the partition's active segment if it has waited long enough, and queue what is due."""
-        now_s = self.clock.monotonic()
+        now_s, erases = self.clock.monotonic(), self._erases(tier, leading)
         try:
-            wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s), ""
+            wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s, erases=erases), ""
         except OSError as error:  # it is tried again, and uploading the sealed segments may make room
             wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
         if tier.state in (TierState.UNDECIDED, TierState.POSTPONED):
             return
-        has_work = tier.must_mend or self._is_rewrite_due(tier, leading, now_s) or bool(_plan(tier))
+        has_work = (
+            tier.must_mend
+            or self._is_rewrite_due(tier, leading, now_s)
+            or bool(_plan(tier, erases=erases))
+            or (erases and not tier.is_on)
+        )
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
         if not has_work and tier not in self._busy:
             leading.problem = refusal or (_obstacle(tier) if is_held_up else "")
@@ -84,6 +90,12 @@ class Uploader:
             self._due[tier] = leading
             self._has_due.set()
 
+    def _erases(self, tier: PartitionTier, leading: Leading) -> bool:
+        store = self.image().tier_store
+        return store is not None and is_erasure_due(
+            tier, leading, now_ms=self.clock.now_ms(), delete_delay_ms=store.delete_delay_ms
+        )
+
     def _knows_starts(self, tier: PartitionTier) -> bool:
         """Return False while a partition that leaves its folder waits to hear where its followers start."""
         is_leaving = tier.state is TierState.MOVING or (
@@ -92,7 +104,7 @@ class Uploader:
         leadership = tier.replica.leadership
         return not (is_leaving and tier.serves and leadership is not None and leadership.expects_followers)
 
-    def _roll_if_due(self, tier: PartitionTier, leading: Leading, now_s: float) -> bool:
+    def _roll_if_due(self, tier: PartitionTier, leading: Leading, now_s: float, *, erases: bool) -> bool:
         log, active = tier.log, tier.log.segments[-1]
         if not active.size or (
             active.next_offset <= tier.pointer.end_offset and not tier.pointer.is_backup_only
@@ -105,6 +117,7 @@ class Uploader:
         is_asked = max(leading.upload_target, tier.on_all_disks_from) > max(
             active.base_offset, tier.pointer.end_offset
         )
+        is_asked |= erases and active.base_offset < tier.pointer.end_offset  # replicas roll at other offsets
         if not is_asked and not (is_old and not _has_sealed(tier)):  # an outage must not make tiny segments
             return False
         log.begin_segment()
@@ -152,6 +165,8 @@ class Uploader:
                 await self._settle(tier, leading)
             elif tier.state is TierState.MOVING or leading.is_repairing:
                 await self._mend(tier, leading)
+            elif not tier.is_on and self._erases(tier, leading):
+                await self._forget(tier, leading)
             else:
                 await self._upload(tier, leading)
         except (BucketError, StreamkeepError, OSError) as error:
@@ -170,7 +185,7 @@ class Uploader:
     async def _upload(self, tier: PartitionTier, leading: Leading) -> None:
         if problem := self.store.problem:
             raise BucketError(problem)
-        plan = _plan(tier)
+        plan = _plan(tier, erases=self._erases(tier, leading))
         if plan is None or not plan.starts_over:
             pointer, covered = tier.pointer, await tier.remote.wait_for(tier.remote.manifest)
             if pointer is not tier.pointer:
@@ -192,6 +207,7 @@ class Uploader:
     async def _commit(
         self, tier: PartitionTier, leading: Leading, covered: TierManifest, plan: Plan, parts: Sequence[Part]
     ) -> None:
+        removed_records = tier.log.cleaning.removed_records
         upload = Upload(tier, covered, plan, store=self.store, clock=self.clock, rng=self.rng)
         loaded = await upload.write(self.logs.heavy_work, self.on_thread, parts)
         committed = max(tier.log.high_watermark, covered.end_offset)
@@ -203,6 +219,8 @@ class Uploader:
         change.adopts = tier.state in UNSETTLED
         tier.remote.remember(loaded)
         await self.commits.send_one(change)
+        if plan.starts_over:
+            leading.removed_before_upload, leading.is_erasure_asked = removed_records, False
 
     async def _settle(self, tier: PartitionTier, leading: Leading) -> None:
         """Bring a pointer that a forced recovery may have set back in line with the operator's choice."""
@@ -377,11 +395,9 @@ def _offsets_text(spans: Sequence[range]) -> str:
     return f"the offsets {shown}{', ...' if spans[5:] else ''}"
 
 
-def _plan(tier: PartitionTier) -> Plan | None:
-    is_readable = not tier.log.is_suspended and not tier.log.defects
-    return (
-        plan_upload(tier.log, tier.pointer) if tier.is_on and tier.state in SETTLED and is_readable else None
-    )
+def _plan(tier: PartitionTier, *, erases: bool = False) -> Plan | None:
+    may_upload = tier.is_on and tier.state in SETTLED and not tier.log.is_suspended and not tier.log.defects
+    return plan_upload(tier.log, tier.pointer, erases=erases) if may_upload else None
 
 
 def _has_sealed(tier: PartitionTier) -> bool:

@@ -213,7 +213,7 @@ class _Creation:
         offsets = sum(left.values())
         while ends:
             self._progress(len(pointers), total)
-            await tiers.upload_now(self._client, ends)
+            erasing = await tiers.upload_now(self._client, ends)
             await self._client.clock.sleep(_POLL_S)
             for topic in (await tiers.describe_tier(self._client, sorted({it.topic for it in ends}))).topics:
                 if topic.topic_id != ids.get(topic.name):
@@ -221,7 +221,7 @@ class _Creation:
                 for pointer in topic.pointers:
                     each = TopicPartition(topic.name, pointer.partition)
                     is_moving = pointer.manifest and pointer.folder != folder
-                    if each not in ends or is_moving:
+                    if each not in ends or is_moving or each in erasing:
                         continue
                     left[each] = min(left[each], max(0, ends[each] - pointer.end_offset))
                     if not left[each]:

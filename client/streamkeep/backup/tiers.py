@@ -59,19 +59,29 @@ async def take_point(client: Client, request: TakeRestorePointRequest) -> Restor
     return response.point
 
 
-async def upload_now(client: Client, ends: Mapping[TopicPartition, int]) -> None:
-    """Ask the leaders to upload each partition up to its offset in `ends`. This does not wait for them."""
+async def upload_now(client: Client, ends: Mapping[TopicPartition, int]) -> set[TopicPartition]:
+    """Ask the leaders to upload each partition up to its offset in `ends`. This does not wait for them.
+
+    Returns the partitions whose objects are being replaced, because they have records that must be erased.
+    """
 
     async def ask(address: str, asked: list[Asked[int]], call_s: float) -> Sequence[RequestedUpload]:
         request = UploadNowRequest()
         for each in asked:
             number = each.topic_partition.partition
-            request.partitions.add(topic_id=each.topic_id, partition=number, end_offset=each.question)
+            request.partitions.add(
+                topic_id=each.topic_id, partition=number, end_offset=each.question, erases=True
+            )
         return (await client.call_broker(address, methods.UPLOAD_NOW, request, timeout_s=call_s)).partitions
 
-    for answer in (await ask_leaders(client, ends, ask, timeout_s=client.request_timeout_s)).values():
+    erasing = set()
+    answers = await ask_leaders(client, ends, ask, timeout_s=client.request_timeout_s)
+    for partition, answer in answers.items():
         if isinstance(answer, StreamkeepError):
             raise answer
+        if answer.is_erasing:
+            erasing.add(partition)
+    return erasing
 
 
 async def upload_problems(client: Client, partitions: Iterable[TopicPartition]) -> set[str]:

@@ -499,22 +499,26 @@ class UploadTarget(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
+    ERASES_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
     """The partition number, from 0."""
     end_offset: _builtins.int
     """The offset that the pointer's end must reach; -1 = the high watermark."""
+    erases: _builtins.bool
+    """If the topic has `max_compaction_lag_ms`, also replace the objects that have records which compaction has removed."""
     def __init__(
         self,
         *,
         topic_id: _builtins.bytes = ...,
         partition: _builtins.int = ...,
         end_offset: _builtins.int = ...,
+        erases: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "erases", b"erases", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -552,8 +556,11 @@ class RequestedUpload(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
+    IS_ERASING_FIELD_NUMBER: _builtins.int
     end_offset: _builtins.int
     """The offset that the pointer's end will reach."""
+    is_erasing: _builtins.bool
+    """With `erases`: the objects have yet to be replaced, so the caller asks again before it uses a pointer."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """NOT_LEADER and the like, or INVALID_REQUEST for a topic with `tier=off`; absent on success."""
@@ -563,10 +570,11 @@ class RequestedUpload(_message.Message):
         *,
         error: _errors_pb2.Error | None = ...,
         end_offset: _builtins.int = ...,
+        is_erasing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "error", b"error"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "error", b"error", "is_erasing", b"is_erasing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
