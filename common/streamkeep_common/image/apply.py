@@ -16,6 +16,7 @@ from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
     DEFAULTS_FEATURE_LEVEL,
+    ERASURE_FEATURE_LEVEL,
     GROUPS_FEATURE_LEVEL,
     HOLD_FEATURE_LEVEL,
     KAFKA_ADMIN_FEATURE_LEVEL,
@@ -328,7 +329,12 @@ def _kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
 
 def _topic_default(edit: ImageEdit, record: SettingRecord) -> None:
     _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a topic default")
-    edit.set_defaults(edit.defaults._replace(cluster=_with_value(edit.defaults.cluster, record)))
+    covering = edit.defaults.covering_state - {record.name}
+    if record.covers_state:
+        _check_level(edit, ERASURE_FEATURE_LEVEL, "a topic default that covers changelogs")
+        covering |= {record.name}
+    cluster = _with_value(edit.defaults.cluster, record)
+    edit.set_defaults(edit.defaults._replace(cluster=cluster, covering_state=covering))
 
 
 def _coordinator_defaults(edit: ImageEdit, record: CoordinatorDefaultsRecord) -> None:

@@ -1,8 +1,8 @@
 """Resolves a topic's settings: its overrides, then the cluster's defaults, then the coordinators' defaults.
 
 Three kinds of topics do not take every default. Internal topics take only the tier settings. Topics that hold
-the state of a library also take the defaults that keep more. A mirror has the settings of its source, except
-for the local ones.
+the state of a library also take the defaults that keep more, and those that were set to cover them. A mirror
+has the settings of its source, except for the local ones.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ def taken_by(topic: TopicImage, defaults: Defaults) -> Defaults:
     if is_internal(topic.name):
         names &= TIER_SETTINGS
     elif holds_state(topic):  # It may be an ordinary topic, which must not lose what a default would keep.
-        names &= TIER_SETTINGS | {name for name in defaults.cluster if _is_safer(name, defaults)}
+        safer = {name for name in defaults.cluster if _is_safer(name, defaults)}
+        names &= TIER_SETTINGS | safer | defaults.covering_state
     return Defaults(_only(defaults.cluster, names), coordinator)
 
 
@@ -69,7 +70,7 @@ def _is_safer(name: str, defaults: Defaults) -> bool:
 
 def resolve(topic: TopicImage, defaults: Defaults) -> TopicImage:
     """Return the topic with the `settings` that follow from its overrides and the defaults."""
-    cluster, coordinator = taken_by(topic, defaults)
+    cluster, coordinator, _ = taken_by(topic, defaults)
     settings = {**coordinator, **cluster, **topic.overrides} if cluster or coordinator else topic.overrides
     return topic if settings == topic.settings else topic._replace(settings=settings)
 

@@ -59,7 +59,9 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=deleted_at_ms))
     if settings := _setting_records(image.defaults.coordinator):
         yield MetadataRecord(coordinator_defaults=CoordinatorDefaultsRecord(settings=settings))
-    yield from (MetadataRecord(topic_default=each) for each in _setting_records(image.defaults.cluster))
+    for each in _setting_records(image.defaults.cluster):
+        each.covers_state = each.name in image.defaults.covering_state
+        yield MetadataRecord(topic_default=each)
     yield from (MetadataRecord(cluster_kafka_config=each) for each in _setting_records(image.kafka_configs))
     for topic in image.topics.values():
         yield from _topic_records(topic)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import cache, partial
 
 from streamkeep_common.errors import (
@@ -14,7 +14,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.defaults import changed_values, resolve
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, ERASURE_FEATURE_LEVEL
 from streamkeep_common.image.throttles import is_throttle
 from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
@@ -42,6 +42,7 @@ from streamkeep_coordinator.metadata.tier_store import (
 )
 from streamkeep_coordinator.metadata.topic_settings import (
     CLEANUP_POLICY,
+    MAX_COMPACTION_LAG,
     check_retain_for,
     check_settings_known,
     is_flushed,
@@ -109,11 +110,7 @@ def alter_topic_defaults(
         *cluster_config_records(
             before, request.kafka_configs, unset=request.unset_kafka_configs, settings=wanted
         ),
-        *(
-            MetadataRecord(topic_default=SettingRecord(name=name, value=value))
-            for name, value in wanted.items()
-            if before.defaults.cluster.get(name) != value
-        ),
+        *_default_records(before, wanted),
     )
     after = draft.image
     pairs = [(before.topics[each.topic_id], each) for each in after.topics.values()]
@@ -122,6 +119,15 @@ def alter_topic_defaults(
         draft.write(*_consequences(old, new), *reelect_topic(after, new))
     draft.write(*follow_throttles(before, draft.image))
     return draft.decide(_effects(changed), validate_only=request.validate_only)
+
+
+def _default_records(image: ClusterImage, wanted: Mapping[str, str | None]) -> Iterator[MetadataRecord]:
+    """Yield the defaults that change. One from a lower level keeps its reach until it is set again."""
+    defaults, may_cover = image.defaults, image.feature_level >= ERASURE_FEATURE_LEVEL
+    for name, value in wanted.items():
+        covers = may_cover and name == MAX_COMPACTION_LAG and value is not None
+        if (value, covers) != (defaults.cluster.get(name), name in defaults.covering_state):
+            yield MetadataRecord(topic_default=SettingRecord(name=name, value=value, covers_state=covers))
 
 
 def _effects(changed: Collection[tuple[TopicImage, TopicImage]]) -> AlterTopicDefaultsResponse:

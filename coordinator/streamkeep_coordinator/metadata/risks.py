@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator
 
 from streamkeep_common.image import TopicImage
+from streamkeep_common.image.defaults import holds_state
 from streamkeep_common.settings import TopicSettings
 
 _WRITE_LIMITS = {
@@ -19,6 +20,8 @@ def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator
     """Yield each setting whose change from `old` to `new` is a risk, with its effect."""
     if not topic.is_mirror:  # A mirror has the records of its source, whatever its settings.
         yield from _deletions(old, new)
+        if new.compacts and holds_state(topic) and _is_lowered(old, new, "max_compaction_lag_ms"):
+            yield "max_compaction_lag_ms", "deletes replaced state sooner"
     if old.durability != new.durability == "os":
         yield "durability", "loses acknowledged records if the power fails"
     if old.unclean_leader_election != new.unclean_leader_election == "on":

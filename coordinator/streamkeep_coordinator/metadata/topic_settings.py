@@ -25,6 +25,7 @@ MIN_INSYNC_REPLICAS = "min_insync_replicas"
 UNCLEAN_LEADER_ELECTION = "unclean_leader_election"
 DURABILITY = "durability"
 CLEANUP_POLICY = "cleanup_policy"
+MAX_COMPACTION_LAG = "max_compaction_lag_ms"
 SHARE_DEAD_LETTERS = "share_dead_letters"
 
 _NEWER_SETTINGS = {SHARE_DEAD_LETTERS: SHARE_DELIVERY_FEATURE_LEVEL, RETAIN_FOR: RETAIN_FOR_FEATURE_LEVEL}

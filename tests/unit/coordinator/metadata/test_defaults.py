@@ -9,7 +9,7 @@ from streamkeep.admin.settings import carried_settings, overrides_in
 from streamkeep.streams.options import internal_topic
 from streamkeep_common import errors
 from streamkeep_common.image import SnapshotBuilder, apply, difference, to_records
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
+from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, ERASURE_FEATURE_LEVEL
 from streamkeep_common.settings import TopicSettings
 from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
 from streamkeep_coordinator.metadata.create import create_topics
@@ -53,7 +53,7 @@ class Site(Layout):
         self.flags = flags
         self.write(MetadataRecord(feature_level=FeatureLevelRecord(level=level)))
         for number in (1, 2, 3):
-            self.register(number, max_feature_level=DEFAULTS_FEATURE_LEVEL)
+            self.register(number, max_feature_level=max(level, DEFAULTS_FEATURE_LEVEL))
             self.fence(number, fenced=False)
 
     def commit(self, decision):
@@ -288,3 +288,36 @@ def test_a_default_that_a_topic_could_not_be_given_is_refused(change, error):
 def test_defaults_need_their_feature_level():
     with pytest.raises(errors.UnsupportedFeatureError):
         Site(DEFAULTS_FEATURE_LEVEL - 1).defaults(set={"retention_ms": "1d"})
+
+
+LAG = "max_compaction_lag_ms"
+CHANGELOG = internal_topic("app", "sum", "state")
+
+
+def with_tables(level):
+    site = Site(level)
+    for name in ("table", CHANGELOG, "__connect"):
+        site.create(name, {"cleanup_policy": "compact"})
+    return site
+
+
+def test_a_default_compaction_lag_covers_changelogs_and_names_them_as_a_risk():
+    site = with_tables(ERASURE_FEATURE_LEVEL)
+    (risk,) = site.defaults(set={LAG: "1s"}).risks
+    assert (risk.setting, list(risk.topics)) == (LAG, [CHANGELOG])
+    site.create("new.sum.state", {"cleanup_policy": "compact"})
+    assert site.told(CHANGELOG, LAG) == site.told("new.sum.state", LAG) == ("1000", FROM_CLUSTER)
+    assert site.told("__connect", LAG) == ("-1", FROM_DEFAULT)
+    assert not site.defaults(set={LAG: "2s"}).risks
+    site.defaults(unset=[LAG])
+    assert site.image.defaults == Site().image.defaults
+
+
+def test_a_compaction_lag_from_a_lower_feature_level_keeps_its_reach_until_it_is_set_again():
+    site = with_tables(ERASURE_FEATURE_LEVEL - 1)
+    assert not site.defaults(set={LAG: "1s"}).risks
+    site.write(MetadataRecord(feature_level=FeatureLevelRecord(level=ERASURE_FEATURE_LEVEL)))
+    site.defaults(set={"segment_ms": "1h"})
+    assert [site.told(each, LAG)[0] for each in ("table", CHANGELOG)] == ["1000", "-1"]
+    assert [list(each.topics) for each in site.defaults(set={LAG: "1s"}).risks] == [[CHANGELOG]]
+    assert site.told(CHANGELOG, LAG) == ("1000", FROM_CLUSTER)
