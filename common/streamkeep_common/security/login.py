@@ -16,11 +16,14 @@ from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.security import scram
 from streamkeep_common.security.credentials import Credentials, Password, Token
 from streamkeep_common.security.renewal import TIMEOUT_S
+from streamkeep_common.security.rotation import LATE_PASSWORD_S, PasswordWait, SessionFate
 from streamkeep_common.security.token_source import TokenSource
 from streamkeep_proto.v1.authentication_pb2 import LoginRequest, LoginResponse, WhoAmIRequest
 
 LATE_TOKEN_S: Final = 10.0
 """How long to keep retrying logins after a token expires, while waiting for the application's next token."""
+FATE_TIMEOUT_S: Final = 3.0
+"""How long a silent server delays the error of a refused login, when it is asked about its session."""
 
 _BEARER: Final = "Bearer "
 _SESSION: Final = "Session "
@@ -64,21 +67,47 @@ class _PasswordLogin:
         self._password = password
         self._clock = clock
         self._has_been_read = False
+        self._sessions: dict[Channel, str] = {}
+        """The latest session on each channel, if the password comes from a file."""
+        self._wait = PasswordWait()
 
     async def __call__(self, channel: Channel) -> str:
+        password = self._read()
+        if self._wait.is_worth_trying(password, self._clock.monotonic()):
+            try:
+                return await self._log_in(channel, password)
+            except RpcError as error:
+                if error.status is not Status.UNAUTHENTICATED or not await self._awaits_file(password):
+                    raise
+        raise RpcError(
+            Status.UNAVAILABLE,
+            f"the password of {self._password.user!r} has changed in the cluster or in "
+            f"{self._password.file}: waiting up to {LATE_PASSWORD_S:g} s for the other to follow",
+        )
+
+    async def renew(self, channel: Channel, header: str) -> str:  # noqa: ARG002 (the signature of Login)
+        return await _presented(await self._log_in(channel, self._read()), channel)
+
+    async def _log_in(self, channel: Channel, password: str) -> str:
         user, stream = self._password.user, channel.open(LOGIN)
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                return await _exchange(self._scramp, user, self._read(), stream)
+                header = await _exchange(self._scramp, user, password, stream)
         except (ValueError, self._scramp.ScramException) as error:
-            raise RpcError(Status.UNAUTHENTICATED, f"cannot log in as {user!r}: {error}") from None
+            raise self._cannot_log_in(error) from None
         except TimeoutError:
             raise RpcError(Status.UNAVAILABLE, f"no answer to the login within {TIMEOUT_S:g} s") from None
         finally:
             stream.cancel()
+        if self._password.file:
+            self._sessions[channel] = header
+            self._wait.accepted()
+        return header
 
-    async def renew(self, channel: Channel, header: str) -> str:  # noqa: ARG002 (the signature of Login)
-        return await _presented(await self(channel), channel)
+    async def _awaits_file(self, refused: str) -> bool:
+        """Return whether the refusal of this password is due to a change that may still be completed."""
+        fates = await asyncio.gather(*(_fate(header, each) for each, header in self._sessions.items()))
+        return self._wait.refused(refused, fates, self._clock.monotonic())
 
     def remaining_s(self, header: str) -> float:
         expires_ms = header.removeprefix(_SESSION).partition(".")[0]
@@ -95,9 +124,21 @@ class _PasswordLogin:
         except ValueError as error:
             if self._has_been_read:
                 raise RpcError(Status.UNAVAILABLE, str(error)) from None
-            raise
+            raise self._cannot_log_in(error) from None
         self._has_been_read = True
         return password
+
+    def _cannot_log_in(self, error: Exception) -> RpcError:
+        return RpcError(Status.UNAUTHENTICATED, f"cannot log in as {self._password.user!r}: {error}")
+
+
+async def _fate(header: str, channel: Channel) -> SessionFate:
+    """Ask the server that issued a session what has become of it."""
+    try:
+        await _presented(header, channel, FATE_TIMEOUT_S)
+    except RpcError as error:
+        return SessionFate.of(error.detail)
+    return SessionFate.VALID
 
 
 async def _exchange(scramp: ModuleType, user: str, password: str, stream: _Stream) -> str:
@@ -185,6 +226,6 @@ class _TokenLogin:
         return self._clock.monotonic() - self._stale_since_s < LATE_TOKEN_S
 
 
-async def _presented(header: str, channel: Channel) -> str:
-    await channel.call(replace(WHO_AM_I, headers=Headers(header)), WhoAmIRequest(), timeout_s=TIMEOUT_S)
+async def _presented(header: str, channel: Channel, timeout_s: float = TIMEOUT_S) -> str:
+    await channel.call(replace(WHO_AM_I, headers=Headers(header)), WhoAmIRequest(), timeout_s=timeout_s)
     return header

@@ -1,9 +1,9 @@
 """The server side of a password login, and the session tokens that it issues.
 
-A session token has the form `expiry.user.signature`, so the server stores nothing per session. The signature
-depends on the user's stored password hash, so removing the user or changing the password ends all of that
-user's sessions. The signing key is random, so a token is valid only on the listener that issued it, and only
-until the server restarts.
+A session token has the form `expiry.user.signature`, so the server stores nothing per session. The first half
+of the signature proves that the token was issued. The second depends on the user's stored password hash, so
+removing the user or changing the password ends all of that user's sessions. The signing key is random, so a
+token is valid only on the listener that issued it, and only until the server restarts.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
 from streamkeep_common.security import scram
 from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.security.identity import Identity, RefusedError, principal_of
+from streamkeep_common.security.rotation import SessionFate
 from streamkeep_common.security.scram import MAX_MESSAGE_CHARACTERS, ServerExchange
 from streamkeep_proto.v1.authentication_pb2 import LoginRequest, LoginResponse
 
@@ -40,7 +41,7 @@ _SHA_512_HINT: Final = (
 
 Adding it to only some would reveal which users exist.
 """
-_SESSION: Final = re.compile(r"([0-9]{1,15})\.([!-~]+)\.[0-9a-f]{64}")
+_SESSION: Final = re.compile(r"(([0-9]{1,15})\.([!-~]+))\.([0-9a-f]{32})([0-9a-f]{32})")
 
 LoginStream = ServerStream[LoginRequest, LoginResponse]
 
@@ -109,16 +110,20 @@ class Passwords:
     def identify(self, session: str) -> Identity:
         """Return the identity in a session token from an earlier login.
 
-        Raises RefusedError if the token is invalid.
+        Raises RefusedError if the token is invalid. Only the holder of a token that this listener has issued,
+        and that has not expired, learns what has become of the user.
         """
         match = _SESSION.fullmatch(session)
         if match is None:
             raise RefusedError("the session token is malformed: log in again")
-        expires_ms, user = int(match[1]), unquote(match[2])
+        claims, expires_ms, user = match[1], int(match[2]), unquote(match[3])
+        if not hmac.compare_digest(match[4], self._proof_of_issue(claims)):
+            raise RefusedError(SessionFate.UNKNOWN.value, user)
         mechanism, verifier = self._credential(user)
-        if verifier is None or not hmac.compare_digest(session, self._session(user, verifier, expires_ms)):
-            raise RefusedError("the session is invalid or has expired: log in again", user)
-        return self._identity(mechanism, user, verifier, expires_ms)
+        if verifier is not None and hmac.compare_digest(match[5], self._proof_of_password(claims, verifier)):
+            return self._identity(mechanism, user, verifier, expires_ms)
+        fate = SessionFate.USER_REMOVED if verifier is None else SessionFate.PASSWORD_CHANGED
+        raise RefusedError((fate if self._clock.now_ms() < expires_ms else SessionFate.UNKNOWN).value, user)
 
     def _check_loaded(self) -> None:
         if not self._accounts.is_loaded:
@@ -164,7 +169,13 @@ class Passwords:
 
     def _session(self, user: str, verifier: ScramVerifier, expires_ms: int) -> str:
         claims = f"{expires_ms}.{quote(user)}"
-        return f"{claims}.{self._sign(f'session {claims} {verifier.stored_key.hex()}').hex()}"
+        return f"{claims}.{self._proof_of_issue(claims)}{self._proof_of_password(claims, verifier)}"
+
+    def _proof_of_issue(self, claims: str) -> str:
+        return self._sign(f"issued {claims}")[:16].hex()
+
+    def _proof_of_password(self, claims: str, verifier: ScramVerifier) -> str:
+        return self._sign(f"session {claims} {verifier.stored_key.hex()}")[:16].hex()
 
     def _sign(self, text: str) -> bytes:
         return hmac.digest(self._key, text.encode(), "sha256")
