@@ -23,7 +23,7 @@ from streamkeep_broker.kafka.wire.handshake import (
     SaslHandshakeResponse,
 )
 from streamkeep_broker.kafka.wire.primitives import MalformedError
-from streamkeep_common.seams import ByteStream, CallInfo, Clock, Headers, Worker, Workers
+from streamkeep_common.seams import ByteStream, CallInfo, Clock, Headers, RpcError, Worker, Workers
 from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_common.seams.tls.accepting import AUTHENTICATION_S, UNAUTHENTICATED_BYTES
 from streamkeep_common.seams.tls.pending import PendingConnections
@@ -33,6 +33,7 @@ from streamkeep_common.security.authenticator import Authenticator
 from streamkeep_common.security.identity import Identity, RefusedError
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.security.secured_listener import pending_limit, server_tls
+from streamkeep_common.server.admission import Admission
 from streamkeep_common.settings.listeners import ListenerSettings
 
 PLAIN: Final = "PLAIN"
@@ -66,12 +67,14 @@ class ListenerSecurity:
         settings: ListenerSettings,
         accounts: Accounts,
         *,
+        admission: Admission,
         clock: Clock,
         workers: Workers,
         cluster_id: Callable[[], str],
         on_failure: Callable[[str], None],
     ) -> None:
         self.settings = settings
+        self.admission = admission
         self.clock = clock
         self.tls = server_tls(settings, lambda peer, reason: self.refuse(CallInfo(peer), "tls", reason))
         self.mechanisms = [name for name, enabler in _MECHANISMS.items() if enabler in settings.mechanisms]
@@ -138,6 +141,8 @@ class Login:
         self._has_bare_tokens = False
         self._scram: scram.ServerExchange | None = None
         self._unauthenticated_bytes = 0
+        self._release: Callable[[], None] | None = None
+        """Stops counting the connection for its principal."""
 
     @property
     def expects_bare_token(self) -> bool:
@@ -160,6 +165,7 @@ class Login:
             security.refuse(self.info, "", str(error))
         finally:
             self._stop_waiting()
+            self._leave()
 
     async def admit(self, prefix: RequestPrefix) -> bool:
         """Return whether the client may send this request, given how far it has authenticated.
@@ -169,7 +175,8 @@ class Login:
         """
         if self._identity is None and not self._unauthenticated_bytes:
             # A client that needs no SASL may stay idle after ApiVersions, so its time limit must end here.
-            with suppress(RefusedError):
+            # If there is no room for it, it may still log in as another principal.
+            with suppress(RefusedError, RpcError):
                 self._accept(await self._security.authenticator.identify(self.info))
         if prefix.key not in HANDSHAKE_KEYS:
             if self._is_exchanging:
@@ -201,7 +208,7 @@ class Login:
     async def authenticate(self, message: bytes) -> SaslAuthenticateResponse:
         """Handle one SaslAuthenticate message.
 
-        Raises RpcError if the credentials cannot be checked right now.
+        Raises RpcError if the credentials cannot be checked right now, or if the principal has no room.
         """
         if not self._is_exchanging:
             reason = "SaslAuthenticate must follow SaslHandshake"
@@ -267,9 +274,15 @@ class Login:
             has_certificate = self.info.connection is not None and self.info.connection.certificate
             self._security.refuse(self.info, "certificate" if has_certificate else "none", str(error))
             return False
+        except RpcError:  # There is no room, which the admission has logged.
+            return False
         return True
 
     def _accept(self, identity: Identity) -> None:
+        """Serve the connection as this identity. Raises RpcError if there is no room for its principal."""
+        if self._release is None or identity.principal != self.info.principal:
+            self._leave()
+            self._release = self._security.admission.admit(self._security.settings.name, identity.principal)
         self._identity = identity
         self.info = replace(
             self.info,
@@ -282,6 +295,11 @@ class Login:
         self._stop_waiting()
         if self.info.connection is not None:
             self.info.connection.admit()
+
+    def _leave(self) -> None:
+        if self._release is not None:
+            self._release()
+            self._release = None
 
     def _stop_waiting(self) -> None:
         self._deadline.cancel()

@@ -129,6 +129,15 @@ class Connection(Protocol):
         """The client's verified certificate (DER), if it sent one."""
         ...
 
+    @property
+    def descriptors(self) -> int:
+        """How many of the server's file descriptors the connection uses."""
+        ...
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once the connection has closed, which may be now."""
+        ...
+
     def admit(self) -> None:
         """Mark the connection as authenticated, which lifts the limits on its lifetime and on bytes read."""
         ...

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
+from streamkeep_common.fair_share import SERVERS
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import (
@@ -25,7 +27,7 @@ from streamkeep_common.seams import (
 from streamkeep_common.seams.network import ANONYMOUS, Connection, StreamHandler, UnaryHandler
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.receiving import receive_each
-from streamkeep_common.seams.tls.accepting import ServerTls
+from streamkeep_common.seams.tls.accepting import RELAYED_DESCRIPTORS, ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.pending import PendingConnections
 from streamkeep_common.security import server_calls
@@ -36,6 +38,9 @@ from streamkeep_common.security.passwords import LoginStream
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.settings.listeners import ListenerSettings
 
+if TYPE_CHECKING:
+    from streamkeep_common.server.admission import Admission
+
 MAX_PENDING: Final = 2_048
 """The maximum number of unauthenticated connections per listener."""
 
@@ -43,7 +48,7 @@ MAX_PENDING: Final = 2_048
 class SecuredListener:
     """A `seams.Listener` that authenticates every call.
 
-    `on_failure` gets the mechanism of each failed login.
+    `on_failure` gets the mechanism of each failed login. `admission` decides which connections have room.
     """
 
     def __init__(
@@ -54,10 +59,13 @@ class SecuredListener:
         *,
         cluster_id: Callable[[], str],
         on_failure: Callable[[str], None] = lambda _: None,
+        admission: Admission | None = None,
     ) -> None:
         self.contexts: TlsContexts | None = None
         """The listener's TLS contexts. `start` sets them if the listener serves TLS."""
         self._on_failure = on_failure
+        self._admission = admission
+        self._admitted: set[Connection] = set()
         self._settings = settings
         self._accounts = accounts
         self._authenticator = Authenticator(settings, accounts, clock, cluster_id)
@@ -73,13 +81,18 @@ class SecuredListener:
         """Start listening. Raises OSError if the address or the TLS files cannot be used."""
         login = Service(AUTHENTICATION_SERVICE, {}, {LOGIN: self._log_in})
         guarded = [*map(self._guard, services), login]
-        tls = server_tls(self._settings, self._handshake_failed)
+        tls = server_tls(self._settings, self._handshake_failed, self._pending_room)
         self.contexts = None if tls is None else tls.contexts
         self._listener = await network.serve(self._settings.listen, guarded, tls)
 
     async def stop(self, grace_s: float) -> None:
         await self._listener.stop(grace_s)
         self._authenticator.close()
+
+    def _pending_room(self) -> float:
+        return (
+            math.inf if self._admission is None else self._admission.spare_descriptors() / RELAYED_DESCRIPTORS
+        )
 
     def _handshake_failed(self, peer: str, reason: str) -> None:
         self._on_failure("tls")
@@ -125,7 +138,7 @@ class SecuredListener:
             identity = await self._authenticator.identify(info)
         self._revocations.renew(identity, info.headers.renewal_id)
         info = server_calls.authenticated(info, identity, self._settings)
-        _lift_limits(info)
+        self._admit_connection(path, info)
         self._audit_login(info, path)
         if reason := server_calls.denial(path, info, self._settings):
             self._report(info, path, reason)
@@ -135,9 +148,30 @@ class SecuredListener:
     async def _log_in(self, stream: LoginStream) -> None:
         with self._refusing(LOGIN.path, stream.info, "scram"):
             response, identity = await self._authenticator.log_in(stream)
-        _lift_limits(stream.info)
-        self._audit_login(server_calls.authenticated(stream.info, identity, self._settings), LOGIN.path)
+        info = server_calls.authenticated(stream.info, identity, self._settings)
+        self._admit_connection(LOGIN.path, info)
+        self._audit_login(info, LOGIN.path)
         await stream.send(response)
+
+    def _admit_connection(self, path: str, info: CallInfo) -> None:
+        """Count a connection for the first principal that authenticates on it, and lift its limits.
+
+        If the server has no room for it, close it and raise RpcError.
+        """
+        connection = info.connection
+        if connection is None or connection in self._admitted:
+            return
+        if self._admission is not None:
+            holder = SERVERS if server_calls.is_server(path, info, self._settings) else info.principal
+            try:
+                release = self._admission.admit(self._settings.name, holder, connection.descriptors)
+            except RpcError:
+                connection.close()
+                raise
+            connection.when_closed(release)
+        self._admitted.add(connection)
+        connection.when_closed(partial(self._admitted.remove, connection))
+        connection.admit()
 
     def _audit_login(self, info: CallInfo, path: str) -> None:
         """Every call carries credentials, so a login is one whose credentials are new to its connection."""
@@ -187,7 +221,11 @@ def _attempted_mechanism(info: CallInfo) -> str:
     return "certificate" if info.connection is not None and info.connection.certificate else "none"
 
 
-def server_tls(settings: ListenerSettings, on_refused: Callable[[str, str], None]) -> ServerTls | None:
+def server_tls(
+    settings: ListenerSettings,
+    on_refused: Callable[[str, str], None],
+    pending_room: Callable[[], float] = lambda: math.inf,
+) -> ServerTls | None:
     """Load a listener's TLS files, or return None if it has no TLS. Raises OSError if they cannot be used."""
     if not settings.serves_tls:
         return None
@@ -195,7 +233,7 @@ def server_tls(settings: ListenerSettings, on_refused: Callable[[str, str], None
     if settings.tls_client_certificate == "required":
         verify = ssl.CERT_REQUIRED
     contexts = TlsContexts(settings.tls_files, verify, purpose=settings.tls_purpose, clock=RealClock())
-    return ServerTls(contexts, PendingConnections(pending_limit()), on_refused)
+    return ServerTls(contexts, PendingConnections(pending_limit(), pending_room), on_refused)
 
 
 def pending_limit() -> int:
@@ -204,8 +242,3 @@ def pending_limit() -> int:
     Each uses up to four file descriptors, and together they may use a quarter of the process's limit.
     """
     return min(MAX_PENDING, open_file_limit() // 16)
-
-
-def _lift_limits(info: CallInfo) -> None:
-    if info.connection is not None:
-        info.connection.admit()

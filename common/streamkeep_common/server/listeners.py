@@ -12,10 +12,12 @@ from typing import Final
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, WHO_AM_I
+from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.security.accounts import Accounts
+from streamkeep_common.server.admission import Admission
 from streamkeep_common.server.listener_view import ListenerView
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
@@ -28,10 +30,14 @@ MECHANISMS: Final = ("tls", "certificate", "scram", "oidc", "none")
 
 
 class Listeners:
-    """All listeners of a server as one `seams.Listener`. Its address is that of the default listener."""
+    """All listeners of a server as one `seams.Listener`. Its address is that of the default listener.
 
-    def __init__(self, metrics: Metrics) -> None:
+    Their connections leave file descriptors for `log_files` open files.
+    """
+
+    def __init__(self, metrics: Metrics, log_files: int = 0) -> None:
         self._metrics = metrics
+        self.admission = Admission(metrics, open_file_limit=open_file_limit(), log_files=log_files)
         self.further: tuple[ListenerAddress, ...] = ()
         """The names and advertised addresses of all listeners except the default one."""
         self._listeners: list[Listener] = []
@@ -74,7 +80,13 @@ class Listeners:
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
         serve = _serve_open
         if is_secured:
-            serve = partial(_serve_secured, accounts=accounts, image=image, metrics=self.security_metrics)
+            serve = partial(
+                _serve_secured,
+                accounts=accounts,
+                image=image,
+                metrics=self.security_metrics,
+                admission=self.admission,
+            )
         try:
             self._listeners.append(await serve(network, default, services))
             for each in further:
@@ -106,6 +118,7 @@ async def _serve_secured(
     accounts: Accounts,
     image: Callable[[], ClusterImage],
     metrics: SecurityMetrics,
+    admission: Admission,
 ) -> Listener:
     """Start a listener that authenticates its callers."""
     from streamkeep_common.security.secured_listener import SecuredListener  # lazy, to save memory
@@ -125,6 +138,7 @@ async def _serve_secured(
         RealClock(),
         cluster_id=lambda: image().cluster_id,
         on_failure=metrics.failure_counter(settings.name),
+        admission=admission,
     )
     await listener.start(network, services)
     if listener.contexts is not None:

@@ -8,6 +8,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from typing import Any, TypeVar
 
 from streamkeep import Client, Delivery
+from streamkeep_common.fair_share import FairShare
+from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_common.topics import check_topic_name
 from streamkeep_services.gateway.callers import Caller
@@ -49,9 +51,10 @@ class Gateway:
         self._audit, self._front = audit, front
         self._anyone = Caller(client, options)
         self._callers: dict[Visitor, Caller] = {}
-        self._streams = self._calls = 0
+        self._streams = FairShare(options.max_streams)
+        self._calls = 0
         self._call_ended = asyncio.Event()
-        self.metrics.streams.set_function(lambda: self._streams)
+        self.metrics.streams.set_function(lambda: self._streams.total)
         self.metrics.callers.set_function(lambda: len(self._callers))
 
     @asynccontextmanager
@@ -93,17 +96,22 @@ class Gateway:
         return f"web pages of {origin[:100]!r} may not use this gateway; see --allow-origin"
 
     @contextmanager
-    def stream(self) -> Iterator[None]:
-        """Count the block as one of the open streams, or refuse it."""
+    def stream(self, caller: Caller) -> Iterator[None]:
+        """Count the block as one of the caller's open streams, or refuse it."""
         if self.stopping.is_set():
             raise CallError(503, STOPPING)
-        if self._streams >= self.options.max_streams:
-            raise CallError(429, f"the gateway has {self._streams} open streams, which is its --max-streams")
-        self._streams += 1
+        streams, principal = self._streams, caller.visitor.identity.principal if caller.visitor else ANONYMOUS
+        if not streams.admits(principal):
+            raise CallError(
+                429,
+                f"the gateway has {streams.limit} open streams, which is its --max-streams, and {principal} "
+                f"has {streams.held_by(principal)}",
+            )
+        streams.take(principal)
         try:
             yield
         finally:
-            self._streams -= 1
+            streams.release(principal)
 
     async def deliver(self, caller: Caller, data: bytes, write: Callable[[bytes], Awaitable[None]]) -> None:
         """Write a response with records. It cannot be taken back, so large ones must not pile up."""

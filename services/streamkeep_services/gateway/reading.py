@@ -80,7 +80,7 @@ async def read(
         raise ValueError(
             "`key` is compared with the stored bytes, so it cannot be combined with `key_format`"
         )
-    with gateway.stream():
+    with gateway.stream(caller):
         reader = TopicReader(
             caller.client, gateway.budget, selection.topic, selection.partitions, is_page=selection.is_page
         )

@@ -113,3 +113,20 @@ async def test_deleting_a_user_ends_its_streams(gateway, admin, topic):
 async def test_a_gateway_without_logins_does_not_lend_out_its_certificate(cluster):
     with pytest.raises(StartError, match="--login"):
         await gateway_of(cluster, tls=cluster.tls).__aenter__()
+
+
+async def test_at_the_limit_of_streams_only_the_principal_with_the_most_is_refused(cluster, admin, topic):
+    ca_file = Path(cluster.tls.ca_file)
+    server = min(ca_file.parent.glob("broker*.crt"))
+    files = {"https_certificate_file": str(server), "https_key_file": str(server.with_suffix(".key"))}
+    async with gateway_of(cluster, ca_file, tls=cluster.tls, login=True, max_streams=2, **files) as gateway:
+        await admin.add_acls([Acl(f"User:{topic}-write", "read", "topic", topic)])
+        other, reader = [await user_who_may(admin, gateway, each, topic) for each in ("write", "read")]
+        request = pb.ReadRequest(topic=topic)
+        leaked = [gateway.rpc.Read(request, metadata=reader) for _ in range(2)]
+        for stream in leaked:
+            await stream.read()
+        await fails(gateway.rpc.Read(request, metadata=reader).read(), "RESOURCE_EXHAUSTED")
+        assert (await gateway.http.get(f"/v1/topics/{topic}/records", headers=other)).is_success
+        for stream in leaked:
+            stream.cancel()

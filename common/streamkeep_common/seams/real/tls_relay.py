@@ -21,7 +21,7 @@ from streamkeep_common.limits import KIB
 from streamkeep_common.platforms import IS_LINUX
 from streamkeep_common.seams.network import CallInfo, Headers, Listener, RpcError, Status
 from streamkeep_common.seams.tcp.addresses import accept_on, notice_dead_peer, stop_accepting
-from streamkeep_common.seams.tls.accepting import AcceptedConnection, ServerTls
+from streamkeep_common.seams.tls.accepting import RELAYED_DESCRIPTORS, AcceptedConnection, ServerTls
 from streamkeep_common.tasks import start_task
 
 _ABSTRACT: Final = "unix-abstract:"
@@ -91,6 +91,7 @@ class _Client(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.connection = cast(AcceptedConnection, transport)
+        self.connection.descriptors = RELAYED_DESCRIPTORS
         notice_dead_peer(transport.get_extra_info("socket"))
         self._relay.clients[self._address] = self
         self.relaying = start_task(self._run())

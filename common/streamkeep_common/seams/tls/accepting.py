@@ -31,6 +31,8 @@ OVER_LIMIT_S: Final = 1.0
 """How long a client still has to authenticate after using up the bytes allowed before authentication."""
 LINGER_S: Final = 0.2
 """The delay before closing a connection, which gives the client time to read the error sent to it."""
+RELAYED_DESCRIPTORS: Final = 4
+"""The file descriptors of a connection that is relayed to gRPC: its own, and three for the Unix socket."""
 
 _CLIENT_HELLO: Final = re.compile(b"\x16\x03[\x01-\x04]")
 _SNIFFED_BYTES: Final = 3
@@ -63,6 +65,8 @@ class AcceptedConnection(TlsLayer):
         self.peer = ""
         self.is_tls = True
         self.certificate: bytes | None = None
+        self.descriptors = 1
+        self._on_closed: list[Callable[[], None]] = []
         self._pending = tls.pending
         self._on_refused = tls.on_refused
         self._first_bytes: bytes | None = b""
@@ -74,6 +78,12 @@ class AcceptedConnection(TlsLayer):
         self._has_ended = False
 
     # --- seams.Connection ---
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        if self._has_ended:
+            callback()
+        else:
+            self._on_closed.append(callback)
 
     def admit(self) -> None:
         if self._allowance is not None:
@@ -101,6 +111,8 @@ class AcceptedConnection(TlsLayer):
         self._stop_waiting()
         super().connection_lost(exc)
         self._has_ended = True
+        while self._on_closed:
+            self._on_closed.pop()()
 
     # --- the inner protocol's transport ---
 

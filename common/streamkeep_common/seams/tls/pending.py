@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 C = TypeVar("C")
@@ -11,11 +13,13 @@ class PendingConnections(Generic[C]):
     """Limits the number of connections that have not authenticated yet.
 
     At the limit, it evicts the oldest connection of the host with the most connections. Rejecting new
-    connections instead would let one host lock everyone out.
+    connections instead would let one host lock everyone out. `room` returns a lower limit while the server is
+    short of file descriptors.
     """
 
-    def __init__(self, limit: int) -> None:
+    def __init__(self, limit: int, room: Callable[[], float] = lambda: math.inf) -> None:
         self._limit = limit
+        self._room = room
         self._hosts: dict[C, str] = {}
         self._by_host: dict[str, dict[C, None]] = {}
 
@@ -26,7 +30,7 @@ class PendingConnections(Generic[C]):
         """Track a new unauthenticated connection. If that exceeds the limit, return one to close."""
         self._hosts[connection] = host
         self._by_host.setdefault(host, {})[connection] = None
-        if len(self._hosts) <= self._limit:
+        if len(self._hosts) <= min(self._limit, self._room()):
             return None
         busiest = max(self._by_host.values(), key=len)
         oldest = next(iter(busiest))

@@ -31,7 +31,7 @@ _logger = get_logger("streamkeep.gateway.rpc.consuming")
 
 
 async def consume(gateway: Gateway, caller: Caller, stream: Stream) -> None:
-    with gateway.stream():
+    with gateway.stream(caller):
         first = await stream.first(pb.ConsumeRequest)
         if first.acks or first.retries or first.postpones or first.rejects or first.drain:
             raise ValueError("the first message must have only `join`")

@@ -1,0 +1,146 @@
+"""Admits the authenticated connections of all listeners of a server, and reports who fills its limits."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from streamkeep_common.fair_share import FairShare
+from streamkeep_common.seams import RpcError, Status
+from streamkeep_common.server.metrics import Metrics
+
+NEARLY_FULL: Final = 0.9
+"""The part of a limit from which its largest holder is named. The alert has the same threshold."""
+WARNING_INTERVAL_S: Final = 60.0
+
+_MIN_OWN_DESCRIPTORS: Final = 48
+_MIN_PENDING_DESCRIPTORS: Final = 32
+_MIN_RESERVE_DESCRIPTORS: Final = 40
+
+_logger = logging.getLogger(__name__)
+
+
+@dataclass(slots=True, eq=False)
+class _Limit:
+    """A limit of `unit`. It is reported with the `setting`, and labelled `name` in the metrics."""
+
+    share: FairShare
+    name: str
+    setting: str
+    unit: str
+    remedy: str
+    next_warning_s: float = -math.inf
+
+    @property
+    def is_nearly_full(self) -> bool:
+        return self.share.total >= NEARLY_FULL * self.share.limit
+
+    def description(self) -> str:
+        share, largest = self.share, self.share.largest()
+        state = "has reached" if share.total >= share.limit else "is near"
+        text = f"{state} its limit of {share.limit} {self.unit}"
+        if not largest:
+            return f"{text}, and the servers themselves hold them: raise {self.remedy}"
+        return (
+            f"{text}: {largest} holds {share.held_by(largest)}, and is the first to be refused. Look for "
+            f"clients of it that leak connections, or raise {self.remedy}"
+        )
+
+
+def descriptor_share(open_file_limit: int, log_files: int) -> FairShare:
+    """Return the file descriptors for authenticated connections, in a server that keeps `log_files` open.
+
+    The rest is for its other files, the connections that it opens, and those that have yet to authenticate.
+    """
+    own = log_files + max(_MIN_OWN_DESCRIPTORS, open_file_limit // 8)
+    usable = max(open_file_limit - own - _pending_descriptors(open_file_limit), open_file_limit // 4)
+    reserve = min(max(_MIN_RESERVE_DESCRIPTORS, usable // 16), usable // 2)
+    return FairShare(usable - reserve, reserve)
+
+
+def _pending_descriptors(open_file_limit: int) -> int:
+    return max(_MIN_PENDING_DESCRIPTORS, open_file_limit // 32)
+
+
+class Admission:
+    """The limits on a server's connections: its file descriptors, and the number on each Kafka listener."""
+
+    def __init__(self, metrics: Metrics, *, open_file_limit: int, log_files: int) -> None:
+        self._descriptors = _Limit(
+            descriptor_share(open_file_limit, log_files),
+            name="descriptors",
+            setting="listen",
+            unit="file descriptors for connections",
+            remedy="the open file limit",
+        )
+        self._pending_descriptors = _pending_descriptors(open_file_limit)
+        self._by_listener: dict[str, _Limit] = {}
+        self._used = metrics.gauge(
+            "connection_limit_used_ratio",
+            "How much of a limit on authenticated and Kafka connections is in use. From 0.9, `principal` "
+            "names who holds the most.",
+            ["limit", "principal"],
+        )
+        metrics.before_render(self._export)
+
+    def limit_kafka_listener(self, listener: str, connections: int) -> None:
+        self._by_listener[listener] = _Limit(
+            FairShare(connections),
+            name=f"listeners.{listener}",
+            setting=f"listeners.{listener}.listen",
+            unit=f"connections on listener {listener}",
+            remedy="kafka_max_connections and the open file limit",
+        )
+
+    def admit(self, listener: str, principal: str, descriptors: int = 1) -> Callable[[], None]:
+        """Count a new connection, and return the function to call once when it has closed.
+
+        Raises RpcError(UNAVAILABLE) if there is no room for it. The error names no other principal.
+        """
+        costs = {self._descriptors: descriptors}
+        if listener in self._by_listener:
+            costs[self._by_listener[listener]] = 1
+        for limit, amount in costs.items():
+            if not limit.share.admits(principal, amount):
+                raise _refusal(limit, principal)
+        for limit, amount in costs.items():
+            limit.share.take(principal, amount)
+
+        def release() -> None:
+            for limit, amount in costs.items():
+                limit.share.release(principal, amount)
+
+        return release
+
+    def spare_descriptors(self) -> int:
+        """Return how many file descriptors the connections that have yet to authenticate may use now."""
+        share = self._descriptors.share
+        return self._pending_descriptors + max(share.limit - share.total, 0)
+
+    def shortages(self) -> dict[str, str]:
+        """Describe the limits that are nearly or wholly used, by the setting with the listener's address."""
+        return {each.setting: each.description() for each in self._limits() if each.is_nearly_full}
+
+    def _limits(self) -> list[_Limit]:
+        return [self._descriptors, *self._by_listener.values()]
+
+    def _export(self) -> None:
+        self._used.clear()
+        for each in self._limits():
+            principal = each.share.largest() if each.is_nearly_full else ""
+            self._used.labels(each.name, principal).set(each.share.total / each.share.limit)
+
+
+def _refusal(limit: _Limit, principal: str) -> RpcError:
+    if (now_s := asyncio.get_running_loop().time()) >= limit.next_warning_s:
+        limit.next_warning_s = now_s + WARNING_INTERVAL_S
+        _logger.warning("refusing connections of %s. This server %s", principal, limit.description())
+    return RpcError(
+        Status.UNAVAILABLE,
+        f"the server is at its limit of {limit.unit}, and {principal} has its share: close the clients that "
+        "are no longer used",
+    )
