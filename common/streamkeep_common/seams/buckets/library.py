@@ -17,7 +17,8 @@ _KEY_ID = re.compile(r"(aws_)?access_key_id", re.IGNORECASE)
 _SECRET_KEY = re.compile(r"(aws_)?secret_access_key", re.IGNORECASE)
 _TOKEN = re.compile(r"(aws_)?(session_)?token", re.IGNORECASE)
 _VIRTUAL = re.compile(r"(aws_)?virtual_hosted_style_request", re.IGNORECASE)
-_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
+_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>\s*([^\r\n<]*)", re.DOTALL)
+"""Only the message's first line: Azure adds an id and a time, which make each repetition look new."""
 
 
 def open_store(

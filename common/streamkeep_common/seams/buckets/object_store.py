@@ -42,8 +42,8 @@ _READING: Final = _WRITING | {"read_timeout": timedelta(seconds=30)}
 """A download may take as long as an upload, but not stand still."""
 
 _LIBRARY_ERRORS: Final = (BaseError, OSError, ValueError)
-_NO_BUCKET: Final = re.compile(r"NoSuchBucket|ContainerNotFound|specified bucket does not exist")
-_NO_OBJECT: Final = re.compile(r"NoSuchKey|BlobNotFound|No such object")
+_NO_BUCKET: Final = re.compile(r"NoSuchBucket|ContainerNotFound|specified (bucket|container) does not exist")
+_NO_OBJECT: Final = re.compile(r"NoSuchKey|BlobNotFound|No such object|specified blob does not exist")
 _DENIED: Final = re.compile(r"status code: 40[13]\b|ExpiredToken|InvalidToken")
 _BAD_RANGE: Final = re.compile(r"status code: 416\b|InvalidRange")
 _NETWORK_CAUSE: Final = re.compile(r'message: "([^"]+)"|\b(TimedOut)\b')
