@@ -13,11 +13,16 @@ ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 def main(file: Path) -> None:
     node = os.environ["NODE_NAME"]
+    # Kubernetes promises a certificate for this host, but not for the name of its service.
+    host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
     request = urllib.request.Request(
-        f"https://kubernetes.default.svc/api/v1/nodes/{node}",
+        f"https://{f'[{host}]' if ':' in host else host}:{port}/api/v1/nodes/{node}",
         headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
     )
-    trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+    # From Python 3.13, the default context refuses CAs without a key usage, such as MicroK8s'.
+    trusted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trusted.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    trusted.load_verify_locations(ACCOUNT / "ca.crt")
     with urllib.request.urlopen(request, context=trusted, timeout=10) as response:
         zone = json.load(response)["metadata"]["labels"].get(LABEL, "")
     file.write_text(zone)

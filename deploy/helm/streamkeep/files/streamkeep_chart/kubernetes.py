@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import ssl
 import urllib.error
 import urllib.request
@@ -38,7 +39,7 @@ class ApiServer:
     """A namespace of the cluster in which this pod runs."""
 
     def __init__(self, namespace: str) -> None:
-        self._url = f"https://kubernetes.default.svc/api/v1/namespaces/{namespace}"
+        self._url = f"https://{_address()}/api/v1/namespaces/{namespace}"
 
     def get(self, kind: str, name: str) -> Resource | None:
         return self._request("GET", f"{kind}/{name}", None)
@@ -56,7 +57,10 @@ class ApiServer:
     def _request(self, method: str, path: str, body: Resource | None) -> Resource | None:
         try:
             token = (ACCOUNT / "token").read_text(encoding="ascii")
-            trusted = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+            # From Python 3.13, the default context refuses CAs without a key usage, such as MicroK8s'.
+            trusted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            trusted.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            trusted.load_verify_locations(ACCOUNT / "ca.crt")
         except OSError as error:
             raise JobError(f"the pod's service account cannot be read: {error}") from None
         request = urllib.request.Request(
@@ -75,6 +79,12 @@ class ApiServer:
             raise JobError(f"Kubernetes refused {method} {path}: {reason}") from None
         except OSError as error:
             raise JobError(f"Kubernetes' API server did not answer {method} {path}: {error}") from None
+
+
+def _address() -> str:
+    """Kubernetes promises a certificate for this host, but not for the name of its service."""
+    host = os.environ.get("KUBERNETES_SERVICE_HOST", "kubernetes.default.svc")
+    return f"{f'[{host}]' if ':' in host else host}:{os.environ.get('KUBERNETES_SERVICE_PORT', '443')}"
 
 
 def unmanaged(plan: Plan, name: str) -> Resource:
