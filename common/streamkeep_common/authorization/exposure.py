@@ -1,12 +1,26 @@
-"""Finds out who may read a copy of a topic's records, but not the original. Performs no I/O."""
+"""Finds out who gains access when records are copied, or a rule that denies is removed. Performs no I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from ipaddress import ip_network
 
-from streamkeep_common.authorization.terms import ALL, ANY_PRINCIPAL, READ, TOPIC, WILDCARD
+from streamkeep_common.authorization.authorizer import Authorizer, may_overlap
+from streamkeep_common.authorization.terms import (
+    ALL,
+    ANY_PRINCIPAL,
+    CLUSTER,
+    CREATE,
+    GROUP_PREFIX,
+    OPERATIONS,
+    READ,
+    TOPIC,
+    WILDCARD,
+)
 from streamkeep_common.image import Acl
+
+RULES_NAMED = 3
 
 
 def new_readers(original: str, its_acls: Iterable[Acl], copy: str, acls: Iterable[Acl]) -> list[str]:
@@ -33,6 +47,63 @@ def new_readers(original: str, its_acls: Iterable[Acl], copy: str, acls: Iterabl
                 if gains(grant, each)
             )
     return sorted(found)
+
+
+def unblocked_by(denial: Acl, staying: Collection[Acl]) -> list[Acl]:
+    """Return the rules among `staying` that allow something which only the removed `denial` has prevented."""
+    denials = [each for each in staying if each.deny]
+    return sorted(each for each in staying if not each.deny and _is_unblocked(each, denial, denials))
+
+
+def _is_unblocked(grant: Acl, removed: Acl, denials: Sequence[Acl]) -> bool:
+    """Try the most general request that both rules match. If another rule denies it, it denies them all."""
+    reach = grant
+    if (grant.resource_type, removed.resource_type) == (CLUSTER, TOPIC) and grant.operation in (CREATE, ALL):
+        reach = grant._replace(operation=CREATE, resource_type=TOPIC, name=WILDCARD)
+    outer, inner = (grant, removed) if _includes(grant.host, removed.host) else (removed, grant)
+    if not (may_overlap(reach, removed) and _includes(outer.host, inner.host)):
+        return False
+    principals = {grant.principal, removed.principal} - {ANY_PRINCIPAL}
+    groups = frozenset(each for each in principals if each.startswith(GROUP_PREFIX))
+    # No rule has a NUL, so a name with one stands for all that no narrower rule matches.
+    user = min(principals - groups, default="User:\0")
+    name = _narrowest_name(reach, removed)
+    others = [each for each in denials if _includes(each.host, inner.host)]
+    before, after = _from_any_host([grant, removed, *others]), _from_any_host([grant, *others])
+    attempts = [
+        (user, "", it, removed.resource_type, name, groups) for it in OPERATIONS[removed.resource_type]
+    ]
+    return any(after.decide(*each).allowed and not before.decide(*each).allowed for each in attempts)
+
+
+def _narrowest_name(*rules: Acl) -> str:
+    literal = [each.name for each in rules if not each.prefix and each.name != WILDCARD]
+    return (
+        literal[0]
+        if literal
+        else max((each.name for each in rules if each.prefix), key=len, default="") + "\0"
+    )
+
+
+def _from_any_host(rules: Iterable[Acl]) -> Authorizer:
+    by_principal = defaultdict(list)
+    for each in rules:
+        by_principal[each.principal].append(each._replace(host=WILDCARD))
+    return Authorizer(by_principal)
+
+
+def widening_warnings(removed: Iterable[Acl], staying: Collection[Acl]) -> list[str]:
+    """Return a sentence for each removed rule that has kept the remaining ones from allowing something."""
+    return [
+        f"removing `{denial}` widens access, because of {_listed(grants)}"
+        for denial in removed
+        if denial.deny and (grants := unblocked_by(denial, staying))
+    ]
+
+
+def _listed(rules: Sequence[Acl]) -> str:
+    more = f" and {len(rules) - RULES_NAMED} more" if len(rules) > RULES_NAMED else ""
+    return ", ".join(f"`{each}`" for each in rules[:RULES_NAMED]) + more
 
 
 def _on_reading(topic: str, acls: Iterable[Acl]) -> list[Acl]:

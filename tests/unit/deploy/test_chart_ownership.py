@@ -176,3 +176,17 @@ def test_the_reused_values_of_a_chart_without_pruning_leave_it_off(tmp_path):
     shutil.copy(unpack("82b07804", tmp_path, defaults) / defaults, chart)
     program = named(release({}, chart=chart), "ConfigMap", f"{NAME}-provision")
     assert json.loads(program["data"]["plan.json"])["prune"] is False
+
+
+def test_the_report_warns_of_a_leaving_denial_only_if_a_rule_that_stays_then_allows_more():
+    denial, everyone = Acl("User:a", "read", "topic", "pay", deny=True), Acl("User:*", "read", "topic", "*")
+
+    def warnings(recorded, wanted, by_hand=()):
+        actual = {*recorded, *by_hand}
+        lines = report(leftovers(recorded, wanted, actual, ADMIN), recorded, wanted, actual)
+        return [each for each in lines if each.startswith("Warning")]
+
+    expected = [f"Warning: removing `{denial}` widens access, because of `{everyone}`."]
+    assert warnings({denial, everyone}, {everyone}) == warnings({denial}, set(), [everyone]) == expected
+    assert warnings({denial, everyone}, set()) == []
+    assert warnings({denial}, set(), [everyone, denial._replace(operation="all")]) == []

@@ -13,6 +13,7 @@ from streamctl.commands.acl.roles import role_acls, schemas_needed_by
 from streamkeep import Acl, Quota
 from streamkeep_chart.plan import ACL_RESOURCES, Plan
 from streamkeep_common.authorization.authorizer import may_overlap
+from streamkeep_common.authorization.exposure import widening_warnings
 
 QUOTA_LIMITS = {
     "produce": "produce_bytes_per_s",
@@ -152,6 +153,8 @@ def report(
             f"name: see `streamctl acl list {principal}`."
         )
     yield from _unrecorded(actual - recorded)
+    removed, rules = ([each for each in it if isinstance(each, Acl)] for it in (left, staying | wanted))
+    yield from (f"Warning: {each}." for each in widening_warnings(removed, rules))
 
 
 def _unrecorded(entries: Set[Entry]) -> Iterator[str]:

@@ -74,6 +74,7 @@ class Pruner:
                     print("Nothing was removed. To remove what is left over, upgrade with prune: true.")
                 elif left and not is_all_added:
                     print("Nothing was removed, because not everything was applied.")
+                    print("Warning: what is left over stays in force, also for users that were just added.")
                 elif left:
                     await self._remove(admin, left)
                     await self._update(admin)
