@@ -336,6 +336,11 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "{{ $value | humanize }} logins ({{ $labels.mechanism }}) were refused in 5 minutes"}
+  - alert: StreamkeepConnectionsNearLimit
+    expr: streamkeep_connection_limit_used_ratio >= 0.9
+    for: 2m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} is at or near its limit on connections ({{ $labels.limit }}), and {{ $labels.principal }} holds the most"}
 
 - name: streamkeep-tiered-storage
   rules:

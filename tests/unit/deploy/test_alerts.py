@@ -126,6 +126,9 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepLoginsRefused": {
         f'streamkeep_authentication_failures_total{{{LABELS}, mechanism="scram"}}': "rising"
     },
+    "StreamkeepConnectionsNearLimit": {
+        f'streamkeep_connection_limit_used_ratio{{{LABELS}, limit="descriptors", principal="User:a"}}': "1"
+    },
     "StreamkeepConnectorRefused": {f'streamkeep_connect_tasks{{{CONNECTOR}, state="refused"}}': "1"},
     "StreamkeepConnectorFailing": {f'streamkeep_connect_tasks{{{CONNECTOR}, state="retrying"}}': "flapping"},
     "StreamkeepConnectorRejectsRecords": {f"streamkeep_connect_rejected_records{{{CONNECTOR}}}": "rising"},
