@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.queues import Queues
+from streamkeep_broker.groups.queues.state import QueueState
 from streamkeep_common import methods
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
 from streamkeep_common.seams import CallInfo, Service
@@ -13,6 +16,7 @@ from streamkeep_proto.v1.queues_pb2 import (
     AlterQueueResponse,
     DescribeQueueRequest,
     DescribeQueueResponse,
+    RestoreQueue,
 )
 
 
@@ -28,10 +32,28 @@ class QueuesService:
 
     async def alter_queue(self, request: AlterQueueRequest, _call: CallInfo) -> AlterQueueResponse:
         try:
+            if request.HasField("restore"):
+                return await self._restore(request.queue, request.restore)
             async with self._host.confirmed(request.queue) as shard:
                 return _alter(shard.queues, request)
         except StreamkeepError as error:
             return AlterQueueResponse(error=to_proto(error))
+
+    async def _restore(self, name: str, request: RestoreQueue) -> AlterQueueResponse:
+        """Load the state beside the queue's own, which takes seconds if it is large, and then swap them."""
+        state = QueueState()
+
+        def finish(queues: Queues) -> AlterQueueResponse:
+            return AlterQueueResponse(is_kept=not queues.replace(name, request, state))
+
+        async with self._host.confirmed(name) as shard:
+            steps = shard.queues.load(name, request, state)
+            if not any(True for _ in steps):  # A small state takes one step.
+                return finish(shard.queues)
+        for _ in steps:
+            await asyncio.sleep(0)
+        async with self._host.confirmed(name) as shard:
+            return finish(shard.queues)
 
     async def describe_queue(self, request: DescribeQueueRequest, _call: CallInfo) -> DescribeQueueResponse:
         try:
@@ -57,8 +79,6 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
             return AlterQueueResponse(
                 dead_letters=queues.redrive(request.queue, request.discard, discards=True)
             )
-        case "restore":
-            return AlterQueueResponse(is_kept=not queues.replace(request.queue, request.restore))
         case _:
             raise InvalidRequestError("the request has no queue operation that this broker version supports")
     return AlterQueueResponse()

@@ -16,6 +16,8 @@ from typing import Any, TypeVar
 from streamkeep_broker.groups.describe import list_offsets
 from streamkeep_broker.groups.group import Group, Partition
 from streamkeep_broker.groups.host import GroupHost, GroupShard
+from streamkeep_broker.groups.queues.export import Exporter, Wanted
+from streamkeep_broker.groups.queues.portable import FrozenState
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_broker.replication.leadership_check import LeadershipCheck
 from streamkeep_broker.services.transactions import with_error_response
@@ -34,6 +36,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
 from streamkeep_common.limits import MAX_GROUP_NAME, MIB
+from streamkeep_common.packed_queues import pieces_in
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.seams import CallInfo, Clock, Service
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
@@ -72,6 +75,8 @@ MAX_GROUP_PATTERNS = 1_000
 PARTITIONS_PER_CALL = 1_000
 MAX_QUEUE_STATES_BYTES = 2 * MIB
 """How much the whole states of one broker's work queues may add to a restore point."""
+MAX_PACKED_POINT_BYTES = 8 * MIB
+"""The size up to which a response is filled with pieces of packed queues. The caller asks again for more."""
 _NEEDS_NEWER_LINK = "it is a share group, which this release of the link cannot copy; upgrade the link"
 
 T = TypeVar("T")
@@ -186,18 +191,16 @@ class RestorePointsService:
         response = ReadGroupPositionsResponse(
             groups=[each for each in points if each.topics], partitions=shards, configs=configs
         )
-        if request.queue_state_bytes:
-            self._add_queue_states(response, request.queue_state_bytes)
+        queues = [
+            (each, self._groups.find(each.group).queues.find(each.group))
+            for each in response.groups
+            if request.queue_state_bytes and each.HasField("queue")
+        ]
+        frozen = [(point, queue.exporter, queue.frozen_state()) for point, queue in queues]
         await self._groups.confirm_all()
+        await _add_queue_states(frozen, request)
+        _withhold_pieces(response, request)
         return response
-
-    def _add_queue_states(self, response: ReadGroupPositionsResponse, max_bytes: int) -> None:
-        room_bytes = MAX_QUEUE_STATES_BYTES
-        for point in (each for each in response.groups if each.HasField("queue")):
-            queue = self._groups.find(point.group).queues.find(point.group)
-            state, point.is_queue_whole = queue.portable_state(min(max_bytes, max(0, room_bytes)))
-            point.queue_state.CopyFrom(state)
-            room_bytes -= state.ByteSize()
 
     def _group_point(self, shard: GroupShard, group: Group, topic_ids: set[bytes]) -> GroupPoint:
         point, topics = GroupPoint(group=group.name, queue=group.queue), self._groups.topics
@@ -214,6 +217,35 @@ class RestorePointsService:
             for number in numbers:
                 offsets.partitions.add(partition=number, offset=state.lowest_unfinished(number))
         return point
+
+
+async def _add_queue_states(
+    queues: Iterable[tuple[GroupPoint, Exporter, FrozenState]], request: TakeRestorePointRequest
+) -> None:
+    room_bytes = MAX_QUEUE_STATES_BYTES
+    for point, exporter, frozen in queues:
+        wanted = Wanted(min(request.queue_state_bytes, max(0, room_bytes)), request.packed_queue_bytes)
+        point.MergeFrom(await exporter.export(frozen, wanted))
+        room_bytes -= point.queue_state.ByteSize()
+
+
+def _withhold_pieces(
+    point: RestorePoint | ReadGroupPositionsResponse, request: TakeRestorePointRequest
+) -> None:
+    """Leave only the digest of each piece that the caller has, or for which the response has no room."""
+    if not (pieces := [each for each in pieces_in(point.groups) if each.data]):
+        return
+    room_bytes = MAX_PACKED_POINT_BYTES - min(
+        point.ByteSize() - sum(len(each.data) for each in pieces), MAX_PACKED_POINT_BYTES // 2
+    )
+    known = set(request.known_pieces)
+    # A queue's first piece changes all the time. If it came last, no number of calls would deliver it.
+    firsts = {each.packed_queue.pieces[0].digest for each in point.groups if each.packed_queue.pieces}
+    for piece in sorted(pieces, key=lambda each: each.digest not in firsts):
+        if piece.digest in known or len(piece.data) > room_bytes:
+            piece.ClearField("data")
+        else:
+            room_bytes -= len(piece.data)
 
 
 class _Attempt:
@@ -260,6 +292,7 @@ class _Attempt:
                     last_epoch=ends[at].leader_epoch,
                     leader_epoch=partition.leader_epoch,
                 )
+        _withhold_pieces(point, self._request)
         return point
 
     async def _hold(self, host: int, hold_ms: int, holds: dict[int, int]) -> Sequence[int]:

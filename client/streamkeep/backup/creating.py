@@ -19,7 +19,9 @@ from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
 from streamkeep.mirror.planning import is_tiered
 from streamkeep.mirror.progress.points import covers, partitions_of
-from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, source_topic
+from streamkeep.mirror.progress.queue_states import partial_queues
+from streamkeep.mirror.sources.cluster import PLAIN_QUEUE_BYTES, WHOLE_QUEUE_BYTES, source_topic
+from streamkeep.mirror.sources.packed import PointTaker
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -174,10 +176,11 @@ class _Creation:
             topic_ids=[each.topic_id for each in await self.select()],
             groups=["*"],
             exclude_groups=[f"{STATE_PREFIX}*", f"{DRILL_PREFIX}*"],
-            queue_state_bytes=WHOLE_QUEUE_BYTES,
+            queue_state_bytes=PLAIN_QUEUE_BYTES,
+            packed_queue_bytes=WHOLE_QUEUE_BYTES,
             knows_share_groups=True,
         )
-        point = await tiers.take_point(client, request)
+        point = await PointTaker(partial(tiers.take_point, client)).take(request)
         # A transaction in the point may also have written to a topic that was created in the meantime.
         topics = {each.name: each for each in await self.select()}
         if not covers(point, topics.values()) or len(topics) != len(point.topics):
@@ -283,8 +286,11 @@ class _Creation:
             backup.warnings.append(
                 f"the backup leaves out {point.hidden_groups} groups that ACLs hid from it"
             )
-        if large := [it.group for it in point.groups if it.HasField("queue") and not it.is_queue_whole]:
-            backup.warnings.append(f"the queues {listed(large)} were too large, and may repeat finished jobs")
+        backup.warnings.extend(
+            f"the backup lacks the whole state of queue {name}, so a restore may repeat up to {jobs:,} "
+            "finished jobs; upgrade the brokers"
+            for name, jobs in partial_queues(point, {})
+        )
 
     async def _hidden_topics(self) -> list[str]:
         """Warn of the topics that this client may not describe. It can learn only the tiered ones' names."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from streamkeep_common.findings import Kind, Severity
@@ -102,6 +103,10 @@ QUEUE_INEXACT: Final = Kind(
     "queue-inexact",
     _WARNING,
     "the queues {groups} do not get their whole state, so finished jobs may run again",
+)
+QUEUE_PARTIAL: Final = replace(
+    QUEUE_INEXACT,
+    template="queue {group} does not get its whole state, so up to {jobs} finished jobs may run again",
 )
 CONFIGS_KEPT: Final = Kind(
     "group-configs-kept",

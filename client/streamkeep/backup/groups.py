@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NoReturn
 
 from streamkeep._cluster.client import Client
@@ -10,8 +10,9 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError
 from streamkeep.mirror.catalog import admin_of, groups_with_members
-from streamkeep.mirror.copying.group_offsets import commit_groups
+from streamkeep.mirror.copying.group_offsets import commit_groups, feature_level
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
+from streamkeep.mirror.progress.queue_states import limit_to_level, needed_level, partial_queues
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownGroupError
 from streamkeep_common.findings import Finding, listed
@@ -40,6 +41,18 @@ async def check_share_groups(client: Client, point: RestorePoint) -> list[Findin
 def _copier(client: Client) -> ShareGroupCopier:
     """A restore keeps the configs that it finds: they are newer, and may apply to other topics too."""
     return ShareGroupCopier(client, timeout_s=client.request_timeout_s, keeps_configs=True)
+
+
+async def check_queues(client: Client, point: RestorePoint) -> list[Finding]:
+    """Return the queues that will not get their whole state."""
+    limited = RestorePoint(groups=point.groups)
+    if needed_level(limited):
+        limit_to_level(limited, await feature_level(client))
+    return _partial(partial_queues(limited, {}))
+
+
+def _partial(queues: Iterable[tuple[str, int]]) -> list[Finding]:
+    return [findings.QUEUE_PARTIAL(group=name, jobs=f"{jobs:,}") for name, jobs in sorted(queues)]
 
 
 async def check_groups(admin: ClusterAdmin, point: RestorePoint) -> None:
@@ -110,6 +123,5 @@ async def set_groups(client: Client, point: RestorePoint, topics: Sequence[Topic
             f"the offsets of {listed(failed)} cannot be restored: {why}",
             advice="The topics still cannot be used. Stop or delete these groups, and run this again.",
         )
-    return [
-        findings.QUEUE_INEXACT(group=each) for each in sorted({*copied.partial_queues, *copied.kept_queues})
-    ]
+    kept = [findings.QUEUE_INEXACT(group=each) for each in sorted(copied.kept_queues)]
+    return [*_partial(copied.partial_queues.items()), *kept]

@@ -8,6 +8,7 @@ from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
 from streamkeep.mirror.durability import Durability, weakenings
 from streamkeep.mirror.planning import settings_in
+from streamkeep.mirror.progress.queue_states import jobs_at_risk
 from streamkeep_common.findings import Finding, listed
 from streamkeep_common.holds import SETTINGS_IN_DOUBT, hold_of
 from streamkeep_common.mirroring import LOCAL_SETTINGS, RESTORE_LINK_PREFIX, is_being_restored
@@ -143,6 +144,8 @@ def groups_point(backup: StoredBackup, names: Mapping[str, str], *, is_whole: bo
             point.groups.append(group)
             del point.groups[-1].topics[:]
             point.groups[-1].topics.extend(offsets)
+            if group.HasField("queue"):
+                point.groups[-1].finished_jobs = jobs_at_risk(group, backup.point)
     shares = {each.queue.share_group for each in point.groups}
     point.configs.extend(each for each in backup.point.configs if is_whole or each.group in shares)
     return point

@@ -130,6 +130,7 @@ class _Restore:
         report.groups = sorted(group_names(point))
         report.details += await groups.check_share_groups(client, point)
         await groups.check_groups(admin_of(client), point)
+        report.details += await groups.check_queues(client, point)
         pieces = await self._pieces(latest=latest, skip_missing=skip_missing)
         is_tiered = await self._check_bucket(pieces)
         starts: dict[str, dict[int, int]] = {name: {} for name in names}
@@ -234,7 +235,8 @@ class _Restore:
         names = {it.name: self._names[it.name] for it in promoting}
         point = plans.groups_point(self._backup.stored, names, is_whole=is_whole)
         work = partial(groups.set_groups, self._client, point, promoting)
-        self._report.details += await with_retries(self._client, work)
+        found = await with_retries(self._client, work)
+        self._report.details += [each for each in found if each not in self._report.details]
 
     async def promote(self, promoting: Sequence[TopicInfo], skip: int) -> None:
         """Abort the transactions that were open at the restore point, skip offsets and allow writes."""

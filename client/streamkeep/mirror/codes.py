@@ -201,9 +201,8 @@ QUEUE_DIFFERS = _error(
 )
 QUEUE_PARTIAL = _warning(
     "queue-partial",
-    "the queues {groups} resume at their lowest unfinished jobs, so finished jobs may run again: their state "
-    "is too large, or a cluster is below feature level 11, which also loses pauses and the handling of dead "
-    "letters",
+    "queue {group} resumes at its lowest unfinished jobs in the destination, so up to {jobs} finished jobs "
+    "may run again; to copy its whole state, upgrade the link and both clusters, and their feature levels",
 )
 QUEUE_KEPT = _warning(
     "queue-kept",

@@ -9,6 +9,7 @@ has one partition, with these keys:
   used/TOPIC   a UsedOffsets        control/TOPIC  a TopicControl
   status       a StoredStatus       acls        a CopiedAcls
   comparison   a StoredComparison
+  piece/DIGEST   a QueuePiece, by its digest in hexadecimal, for as long as a stored point names it
   pending/TOPIC  a StoredPoint that a tiered mirror has yet to reach, until its first one is stored
   ahead/TOPIC    a StoredComparison with the groups that a failover left ahead; its time is the point's asked_ms
 Readers ignore other keys. The group commits an offset for each mirror partition, whose metadata is a
@@ -69,7 +70,7 @@ class StoredPoint(_message.Message):
 
     @_builtins.property
     def point(self) -> _restore_points_pb2.RestorePoint:
-        """The source's point, reduced to this topic and to the groups' offsets in it."""
+        """The source's point, reduced to this topic and to the groups' offsets in it. Its pieces have only their digests."""
 
     def __init__(
         self,

@@ -27,7 +27,7 @@ from streamkeep_proto.v1 import groups_pb2 as streamkeep__proto_dot_v1_dot_group
 from streamkeep_proto.v1 import queues_pb2 as streamkeep__proto_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamkeep_proto/v1/restore_points.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"\xc9\x02\n\x0cRestorePoint\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.TopicPoint\x12)\n\x06groups\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.GroupPoint\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x15\n\rhidden_groups\x18\x05 \x01(\r\x12\x44\n\runread_groups\x18\x06 \x03(\x0b\x32-.streamkeep.v1.RestorePoint.UnreadGroupsEntry\x12,\n\x07\x63onfigs\x18\x07 \x03(\x0b\x32\x1b.streamkeep.v1.GroupConfigs\x1a\x33\n\x11UnreadGroupsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"`\n\nTopicPoint\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x31\n\npartitions\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.PartitionPoint\"\x7f\n\x0ePartitionPoint\x12\x18\n\x10log_start_offset\x18\x01 \x01(\x03\x12\x15\n\rstable_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x12\n\nlast_epoch\x18\x04 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x05 \x01(\x05\"\xc0\x01\n\nGroupPoint\x12\r\n\x05group\x18\x01 \x01(\t\x12+\n\x06topics\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12-\n\x05queue\x18\x03 \x01(\x0b\x32\x1e.streamkeep.v1.QueueDefinition\x12/\n\x0bqueue_state\x18\x04 \x01(\x0b\x32\x1a.streamkeep.v1.QueueChange\x12\x16\n\x0eis_queue_whole\x18\x05 \x01(\x08\"\xb3\x01\n\x0cGroupConfigs\x12\r\n\x05group\x18\x01 \x01(\t\x12\x37\n\x06values\x18\x02 \x03(\x0b\x32\'.streamkeep.v1.GroupConfigs.ValuesEntry\x12,\n\x07setters\x18\x03 \x03(\x0b\x32\x1b.streamkeep.v1.ConfigSetter\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8b\x01\n\x17TakeRestorePointRequest\x12\x11\n\ttopic_ids\x18\x01 \x03(\x0c\x12\x0e\n\x06groups\x18\x02 \x03(\t\x12\x16\n\x0e\x65xclude_groups\x18\x03 \x03(\t\x12\x19\n\x11queue_state_bytes\x18\x04 \x01(\r\x12\x1a\n\x12knows_share_groups\x18\x05 \x01(\x08\"k\n\x18TakeRestorePointResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x05point\x18\x02 \x01(\x0b\x32\x1b.streamkeep.v1.RestorePoint\"%\n\x12HoldCommitsRequest\x12\x0f\n\x07hold_ms\x18\x01 \x01(\x05\"_\n\x13HoldCommitsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07hold_id\x18\x02 \x01(\x04\x12\x12\n\npartitions\x18\x03 \x03(\r\"(\n\x15ReleaseCommitsRequest\x12\x0f\n\x07hold_id\x18\x01 \x01(\x04\"=\n\x16ReleaseCommitsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\"\xae\x01\n\x1aReadGroupPositionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x06groups\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.GroupPoint\x12\x12\n\npartitions\x18\x03 \x03(\r\x12,\n\x07\x63onfigs\x18\x04 \x03(\x0b\x32\x1b.streamkeep.v1.GroupConfigs2\x98\x03\n\x13RestorePointService\x12\x63\n\x10TakeRestorePoint\x12&.streamkeep.v1.TakeRestorePointRequest\x1a\'.streamkeep.v1.TakeRestorePointResponse\x12T\n\x0bHoldCommits\x12!.streamkeep.v1.HoldCommitsRequest\x1a\".streamkeep.v1.HoldCommitsResponse\x12]\n\x0eReleaseCommits\x12$.streamkeep.v1.ReleaseCommitsRequest\x1a%.streamkeep.v1.ReleaseCommitsResponse\x12g\n\x12ReadGroupPositions\x12&.streamkeep.v1.TakeRestorePointRequest\x1a).streamkeep.v1.ReadGroupPositionsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamkeep_proto/v1/restore_points.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"\xc9\x02\n\x0cRestorePoint\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12)\n\x06topics\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.TopicPoint\x12)\n\x06groups\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.GroupPoint\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x15\n\rhidden_groups\x18\x05 \x01(\r\x12\x44\n\runread_groups\x18\x06 \x03(\x0b\x32-.streamkeep.v1.RestorePoint.UnreadGroupsEntry\x12,\n\x07\x63onfigs\x18\x07 \x03(\x0b\x32\x1b.streamkeep.v1.GroupConfigs\x1a\x33\n\x11UnreadGroupsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"`\n\nTopicPoint\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x31\n\npartitions\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.PartitionPoint\"\x7f\n\x0ePartitionPoint\x12\x18\n\x10log_start_offset\x18\x01 \x01(\x03\x12\x15\n\rstable_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x12\n\nlast_epoch\x18\x04 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x05 \x01(\x05\"\xa0\x02\n\nGroupPoint\x12\r\n\x05group\x18\x01 \x01(\t\x12+\n\x06topics\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12-\n\x05queue\x18\x03 \x01(\x0b\x32\x1e.streamkeep.v1.QueueDefinition\x12/\n\x0bqueue_state\x18\x04 \x01(\x0b\x32\x1a.streamkeep.v1.QueueChange\x12\x16\n\x0eis_queue_whole\x18\x05 \x01(\x08\x12\x30\n\x0cpacked_queue\x18\x06 \x01(\x0b\x32\x1a.streamkeep.v1.PackedQueue\x12\x1a\n\rfinished_jobs\x18\x07 \x01(\x04H\x00\x88\x01\x01\x42\x10\n\x0e_finished_jobs\"O\n\x0bPackedQueue\x12)\n\x06pieces\x18\x01 \x03(\x0b\x32\x19.streamkeep.v1.QueuePiece\x12\x15\n\rfeature_level\x18\x02 \x01(\r\"*\n\nQueuePiece\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"\xb3\x01\n\x0cGroupConfigs\x12\r\n\x05group\x18\x01 \x01(\t\x12\x37\n\x06values\x18\x02 \x03(\x0b\x32\'.streamkeep.v1.GroupConfigs.ValuesEntry\x12,\n\x07setters\x18\x03 \x03(\x0b\x32\x1b.streamkeep.v1.ConfigSetter\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xbd\x01\n\x17TakeRestorePointRequest\x12\x11\n\ttopic_ids\x18\x01 \x03(\x0c\x12\x0e\n\x06groups\x18\x02 \x03(\t\x12\x16\n\x0e\x65xclude_groups\x18\x03 \x03(\t\x12\x19\n\x11queue_state_bytes\x18\x04 \x01(\r\x12\x1a\n\x12knows_share_groups\x18\x05 \x01(\x08\x12\x1a\n\x12packed_queue_bytes\x18\x06 \x01(\r\x12\x14\n\x0cknown_pieces\x18\x07 \x03(\x0c\"k\n\x18TakeRestorePointResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x05point\x18\x02 \x01(\x0b\x32\x1b.streamkeep.v1.RestorePoint\"%\n\x12HoldCommitsRequest\x12\x0f\n\x07hold_ms\x18\x01 \x01(\x05\"_\n\x13HoldCommitsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07hold_id\x18\x02 \x01(\x04\x12\x12\n\npartitions\x18\x03 \x03(\r\"(\n\x15ReleaseCommitsRequest\x12\x0f\n\x07hold_id\x18\x01 \x01(\x04\"=\n\x16ReleaseCommitsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\"\xae\x01\n\x1aReadGroupPositionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x06groups\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.GroupPoint\x12\x12\n\npartitions\x18\x03 \x03(\r\x12,\n\x07\x63onfigs\x18\x04 \x03(\x0b\x32\x1b.streamkeep.v1.GroupConfigs2\x98\x03\n\x13RestorePointService\x12\x63\n\x10TakeRestorePoint\x12&.streamkeep.v1.TakeRestorePointRequest\x1a\'.streamkeep.v1.TakeRestorePointResponse\x12T\n\x0bHoldCommits\x12!.streamkeep.v1.HoldCommitsRequest\x1a\".streamkeep.v1.HoldCommitsResponse\x12]\n\x0eReleaseCommits\x12$.streamkeep.v1.ReleaseCommitsRequest\x1a%.streamkeep.v1.ReleaseCommitsResponse\x12g\n\x12ReadGroupPositions\x12&.streamkeep.v1.TakeRestorePointRequest\x1a).streamkeep.v1.ReadGroupPositionsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -47,25 +47,29 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PARTITIONPOINT']._serialized_start=591
   _globals['_PARTITIONPOINT']._serialized_end=718
   _globals['_GROUPPOINT']._serialized_start=721
-  _globals['_GROUPPOINT']._serialized_end=913
-  _globals['_GROUPCONFIGS']._serialized_start=916
-  _globals['_GROUPCONFIGS']._serialized_end=1095
-  _globals['_GROUPCONFIGS_VALUESENTRY']._serialized_start=1050
-  _globals['_GROUPCONFIGS_VALUESENTRY']._serialized_end=1095
-  _globals['_TAKERESTOREPOINTREQUEST']._serialized_start=1098
-  _globals['_TAKERESTOREPOINTREQUEST']._serialized_end=1237
-  _globals['_TAKERESTOREPOINTRESPONSE']._serialized_start=1239
-  _globals['_TAKERESTOREPOINTRESPONSE']._serialized_end=1346
-  _globals['_HOLDCOMMITSREQUEST']._serialized_start=1348
-  _globals['_HOLDCOMMITSREQUEST']._serialized_end=1385
-  _globals['_HOLDCOMMITSRESPONSE']._serialized_start=1387
-  _globals['_HOLDCOMMITSRESPONSE']._serialized_end=1482
-  _globals['_RELEASECOMMITSREQUEST']._serialized_start=1484
-  _globals['_RELEASECOMMITSREQUEST']._serialized_end=1524
-  _globals['_RELEASECOMMITSRESPONSE']._serialized_start=1526
-  _globals['_RELEASECOMMITSRESPONSE']._serialized_end=1587
-  _globals['_READGROUPPOSITIONSRESPONSE']._serialized_start=1590
-  _globals['_READGROUPPOSITIONSRESPONSE']._serialized_end=1764
-  _globals['_RESTOREPOINTSERVICE']._serialized_start=1767
-  _globals['_RESTOREPOINTSERVICE']._serialized_end=2175
+  _globals['_GROUPPOINT']._serialized_end=1009
+  _globals['_PACKEDQUEUE']._serialized_start=1011
+  _globals['_PACKEDQUEUE']._serialized_end=1090
+  _globals['_QUEUEPIECE']._serialized_start=1092
+  _globals['_QUEUEPIECE']._serialized_end=1134
+  _globals['_GROUPCONFIGS']._serialized_start=1137
+  _globals['_GROUPCONFIGS']._serialized_end=1316
+  _globals['_GROUPCONFIGS_VALUESENTRY']._serialized_start=1271
+  _globals['_GROUPCONFIGS_VALUESENTRY']._serialized_end=1316
+  _globals['_TAKERESTOREPOINTREQUEST']._serialized_start=1319
+  _globals['_TAKERESTOREPOINTREQUEST']._serialized_end=1508
+  _globals['_TAKERESTOREPOINTRESPONSE']._serialized_start=1510
+  _globals['_TAKERESTOREPOINTRESPONSE']._serialized_end=1617
+  _globals['_HOLDCOMMITSREQUEST']._serialized_start=1619
+  _globals['_HOLDCOMMITSREQUEST']._serialized_end=1656
+  _globals['_HOLDCOMMITSRESPONSE']._serialized_start=1658
+  _globals['_HOLDCOMMITSRESPONSE']._serialized_end=1753
+  _globals['_RELEASECOMMITSREQUEST']._serialized_start=1755
+  _globals['_RELEASECOMMITSREQUEST']._serialized_end=1795
+  _globals['_RELEASECOMMITSRESPONSE']._serialized_start=1797
+  _globals['_RELEASECOMMITSRESPONSE']._serialized_end=1858
+  _globals['_READGROUPPOSITIONSRESPONSE']._serialized_start=1861
+  _globals['_READGROUPPOSITIONSRESPONSE']._serialized_end=2035
+  _globals['_RESTOREPOINTSERVICE']._serialized_start=2038
+  _globals['_RESTOREPOINTSERVICE']._serialized_end=2446
 # @@protoc_insertion_point(module_scope)

@@ -192,10 +192,16 @@ class GroupPoint(_message.Message):
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_STATE_FIELD_NUMBER: _builtins.int
     IS_QUEUE_WHOLE_FIELD_NUMBER: _builtins.int
+    PACKED_QUEUE_FIELD_NUMBER: _builtins.int
+    FINISHED_JOBS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """The name of the group."""
     is_queue_whole: _builtins.bool
     """Whether `queue_state` has all ranges. Otherwise its cursors are at the lowest unfinished offsets."""
+    finished_jobs: _builtins.int
+    """At most how many finished jobs run again if the queue resumes at its lowest unfinished offsets. Absent unless the
+    request has `packed_queue_bytes`, and the queue's host knows that field.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
         """Its committed offsets, with topic names. For a queue, the lowest unfinished offset of each partition."""
@@ -208,6 +214,10 @@ class GroupPoint(_message.Message):
     def queue_state(self) -> _queues_pb2.QueueChange:
         """The queue's state without its leases, if the request has `queue_state_bytes`."""
 
+    @_builtins.property
+    def packed_queue(self) -> Global___PackedQueue:
+        """The whole state, if `queue_state` is not, and it is within the request's `packed_queue_bytes`."""
+
     def __init__(
         self,
         *,
@@ -216,14 +226,76 @@ class GroupPoint(_message.Message):
         queue: _queues_pb2.QueueDefinition | None = ...,
         queue_state: _queues_pb2.QueueChange | None = ...,
         is_queue_whole: _builtins.bool = ...,
+        packed_queue: Global___PackedQueue | None = ...,
+        finished_jobs: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_finished_jobs", b"_finished_jobs", "finished_jobs", b"finished_jobs", "packed_queue", b"packed_queue", "queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_queue_whole", b"is_queue_whole", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_finished_jobs", b"_finished_jobs", "finished_jobs", b"finished_jobs", "group", b"group", "is_queue_whole", b"is_queue_whole", "packed_queue", b"packed_queue", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__finished_jobs: _TypeAlias = _typing.Literal["finished_jobs"]  # noqa: Y015
+    _WhichOneofArgType__finished_jobs: _TypeAlias = _typing.Literal["_finished_jobs", b"_finished_jobs"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__finished_jobs) -> _WhichOneofReturnType__finished_jobs | None: ...
+
+Global___GroupPoint: _TypeAlias = GroupPoint  # noqa: Y015
+
+@_typing.final
+class PackedQueue(_message.Message):
+    """A queue's whole state, compressed in pieces. Successive points share the pieces whose ranges have not changed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PIECES_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
+    feature_level: _builtins.int
+    """The feature level that a cluster needs to load the state."""
+    @_builtins.property
+    def pieces(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueuePiece]:
+        """The first has everything but the ranges, or the whole state if it is the only one. The others have the ranges, in
+        order.
+        """
+
+    def __init__(
+        self,
+        *,
+        pieces: _abc.Iterable[Global___QueuePiece] | None = ...,
+        feature_level: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["feature_level", b"feature_level", "pieces", b"pieces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___GroupPoint: _TypeAlias = GroupPoint  # noqa: Y015
+Global___PackedQueue: _TypeAlias = PackedQueue  # noqa: Y015
+
+@_typing.final
+class QueuePiece(_message.Message):
+    """A part of a queue's state."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DIGEST_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    digest: _builtins.bytes
+    """The 16-byte BLAKE2b hash of `data`."""
+    data: _builtins.bytes
+    """A QueueChange, compressed with zstd. Empty if the request has the digest in `known_pieces`, or if the response has
+    no room for it; the caller then takes another point.
+    """
+    def __init__(
+        self,
+        *,
+        digest: _builtins.bytes = ...,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "digest", b"digest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueuePiece: _TypeAlias = QueuePiece  # noqa: Y015
 
 @_typing.final
 class GroupConfigs(_message.Message):
@@ -290,10 +362,14 @@ class TakeRestorePointRequest(_message.Message):
     EXCLUDE_GROUPS_FIELD_NUMBER: _builtins.int
     QUEUE_STATE_BYTES_FIELD_NUMBER: _builtins.int
     KNOWS_SHARE_GROUPS_FIELD_NUMBER: _builtins.int
+    PACKED_QUEUE_BYTES_FIELD_NUMBER: _builtins.int
+    KNOWN_PIECES_FIELD_NUMBER: _builtins.int
     queue_state_bytes: _builtins.int
     """The largest state of one queue that is returned whole, in bytes; 0 = return no states."""
     knows_share_groups: _builtins.bool
     """The caller selects a share group's queues by that group's name, and copies its configs."""
+    packed_queue_bytes: _builtins.int
+    """The largest state of one queue, after compression, that is returned packed if it exceeds `queue_state_bytes`."""
     @_builtins.property
     def topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Topic ids of 16 bytes each, with at most 100,000 partitions in total."""
@@ -306,6 +382,10 @@ class TakeRestorePointRequest(_message.Message):
     def exclude_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Groups to leave out although `groups` matches them, in the same form. Brokers before 0.2.0 ignore this."""
 
+    @_builtins.property
+    def known_pieces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """The digests of the pieces of packed queues that the caller has from earlier points."""
+
     def __init__(
         self,
         *,
@@ -314,10 +394,12 @@ class TakeRestorePointRequest(_message.Message):
         exclude_groups: _abc.Iterable[_builtins.str] | None = ...,
         queue_state_bytes: _builtins.int = ...,
         knows_share_groups: _builtins.bool = ...,
+        packed_queue_bytes: _builtins.int = ...,
+        known_pieces: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclude_groups", b"exclude_groups", "groups", b"groups", "knows_share_groups", b"knows_share_groups", "queue_state_bytes", b"queue_state_bytes", "topic_ids", b"topic_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclude_groups", b"exclude_groups", "groups", b"groups", "known_pieces", b"known_pieces", "knows_share_groups", b"knows_share_groups", "packed_queue_bytes", b"packed_queue_bytes", "queue_state_bytes", b"queue_state_bytes", "topic_ids", b"topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,14 +16,15 @@ from typing import Protocol
 from streamkeep_broker.groups.group import Group
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
+from streamkeep_broker.groups.queues.export import Exporter
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
 from streamkeep_broker.groups.queues.letter_writer import LetterWriter
 from streamkeep_broker.groups.queues.links import Link, NoQuota, QueueStream, Quota, share_outcomes
-from streamkeep_broker.groups.queues.portable import export_state, import_state
+from streamkeep_broker.groups.queues.portable import FrozenState, freeze, keep_letters
 from streamkeep_broker.groups.queues.reader import UNKNOWN, TopicReader
-from streamkeep_broker.groups.queues.state import END, Cursor
+from streamkeep_broker.groups.queues.state import END, Cursor, QueueState
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
@@ -46,7 +47,7 @@ from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord, QueueSlot
 from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, LeaveGroup, MemberResponse
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
-from streamkeep_proto.v1.queues_pb2 import QueueChange, QueueRequest, Settlement
+from streamkeep_proto.v1.queues_pb2 import QueueRequest, Settlement
 
 COMMIT_INTERVAL_S = 1.0
 REST_S = 10.0
@@ -116,7 +117,7 @@ class HostedQueue:
         self._committed_version = journal.version
         self._was_at_limit = False
         self._finished_count = 0
-        self._exported: tuple[object, tuple[QueueChange, bool]] | None = None
+        self.exporter = Exporter(environment.clock)
 
     @property
     def topic(self) -> TopicImage | None:
@@ -175,23 +176,17 @@ class HostedQueue:
         """Whether workers have finished jobs in this cluster since the topic last became a mirror."""
         return self.state.header.worked_in_mirror == self._mirror_mark != 0
 
-    def portable_state(self, max_bytes: int) -> tuple[QueueChange, bool]:
-        """Return the state for another cluster, and whether it is whole; see `export_state`.
+    def frozen_state(self) -> FrozenState:
+        """Return the present state, for the `exporter`."""
+        return freeze(self.state, self.dispatcher.count_between, self.dispatcher.blocked_total)
 
-        The result is shared between calls, so do not modify it.
-        """
-        if self.state.has_change:
-            return export_state(self.state, max_bytes)
-        key = self._journal.version, max_bytes
-        if self._exported is None or self._exported[0] != key:
-            self._exported = key, export_state(self.state, max_bytes)
-        return self._exported[1]
-
-    def restore(self, change: QueueChange, topic_id: bytes, dead_letters_id: bytes) -> None:
-        """Replace the state, and the group's offsets, with what `portable_state` returned elsewhere."""
-        import_state(self.state, change, topic_id, dead_letters_id)
+    def restore(self, state: QueueState, *, letters: int) -> None:
+        """Replace the state, and the group's offsets, with one that was imported from another cluster."""
+        if not state.header.dead_letters_id:
+            keep_letters(state, self.state)
         if self.definition.share_group:
-            self.state.header.letters = change.letters
+            state.header.letters = letters
+        self.state = self._journal.state = state
         outcomes = self.dispatcher.outcomes
         self.dispatcher = Dispatcher(self.definition, self.state, name=self.group.name)
         self.dispatcher.outcomes = outcomes
@@ -374,6 +369,7 @@ class HostedQueue:
         if now_s < self._rests_until_s and self._is_idle:
             return
         self.follow_topics()
+        self.exporter.tick()
         for partition, source in self.reader.sources.items():
             if source.log_start_offset != UNKNOWN:
                 self.log_start_moved(partition, source.log_start_offset)

@@ -5,15 +5,23 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain
+from typing import NamedTuple
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from streamkeep_broker.groups.queues.dispatcher import Limits
 from streamkeep_broker.groups.queues.state import (
+    END,
     PARKED,
+    ROWS_PER_STEP,
     WAITING,
     Cursor,
+    Header,
     QueueState,
     Range,
     decode_header,
@@ -22,39 +30,122 @@ from streamkeep_broker.groups.queues.state import (
 )
 from streamkeep_common.errors import InvalidRequestError, UnsupportedFeatureError
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
+from streamkeep_common.packed_queues import join, pack
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import QueueChange
+from streamkeep_proto.v1.restore_points_pb2 import QueuePiece
 
 _MAX_COUNT = 2**31
 _MAX_TOTAL = 2**62
 
 
-def export_state(state: QueueState, max_bytes: int) -> tuple[QueueChange, bool]:
-    """Return the state without anything that refers to members or leaders, and whether it is whole.
+class FrozenState(NamedTuple):
+    """A queue's state at one moment, which can be exported while the queue goes on."""
 
-    If it exceeds `max_bytes`, each partition restarts at its lowest unfinished offset instead.
-    """
-    header = replace(state.header, worked_in_mirror=0)
+    header: Header
+    cursors: dict[int, Cursor]
+    lowest_unfinished: dict[int, Cursor]
+    rows: list[Range]
+    finished_jobs: int
+    """At most how many finished jobs lie beyond the lowest unfinished offsets."""
+
+
+def freeze(
+    state: QueueState,
+    count_between: Callable[[int, int, int], int] = lambda _, start, end: end - start,
+    blocked: int = 0,
+) -> FrozenState:
+    """Copy the state, which is quick because the ranges are immutable. See `Dispatcher` for the arguments."""
     partitions = sorted(state.cursors)
-    if state.range_count * len(Range._fields) <= max_bytes:  # Each column takes at least a byte.
-        cursors = {each: Cursor(state.cursors[each].offset) for each in partitions}
-        whole = encode(header, cursors, {}, sorted(map(_unleased, state)))
-        if whole.ByteSize() <= max_bytes:
-            return whole, True
-    cursors = {each: Cursor(state.lowest_unfinished(each)) for each in partitions}
-    return encode(replace(header, blocked=None), cursors, {}, []), False
+    cursors = {each: Cursor(state.cursors[each].offset) for each in partitions}
+    lowest = {each: Cursor(state.lowest_unfinished(each)) for each in partitions}
+    rows = list(chain.from_iterable(state.between(each, 0, END) for each in partitions))
+    passed = sum(count_between(each, lowest[each].offset, cursors[each].offset) for each in partitions)
+    unfinished = state.records.total() - state.records[PARKED] + blocked
+    header = replace(state.header, worked_in_mirror=0)
+    return FrozenState(header, cursors, lowest, rows, max(0, passed - unfinished))
+
+
+class Packer:
+    """Divides successive states of one queue at the same ranges, and compresses the pieces that differ."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[int, int], tuple[list[Range], QueuePiece]] = {}
+        """The rows of each piece, by the partition and offset at which they begin."""
+
+    def pieces(self, frozen: FrozenState) -> Iterator[tuple[QueuePiece, bool]]:
+        """Yield the pieces, without anything that refers to members or leaders, and whether each took work.
+
+        That work is kept even if the caller gives up.
+        """
+        yield pack(encode(frozen.header, frozen.cursors, {}, [])), False
+        used = {}
+        for rows in _divide(frozen.rows, sorted(self._known)):
+            place = rows[0].partition, rows[0].start
+            found = self._known.get(place)
+            if found is not None and found[0] == rows:
+                piece, is_new = found[1], False
+            else:
+                piece, is_new = pack(encode(Header(), {}, {}, list(map(_unleased, rows)))), True
+            used[place] = self._known[place] = rows, piece
+            yield piece, is_new
+        self._known = used
+
+
+def _divide(rows: list[Range], places: Sequence[tuple[int, int]]) -> Iterator[list[Range]]:
+    """Divide the rows at `places`, except that small parts are merged and large ones are split."""
+    low = 0
+    for high in (*(bisect_left(rows, place, key=lambda it: it[:2]) for place in places), len(rows)):
+        while high - low >= 2 * ROWS_PER_STEP:
+            yield rows[low : low + ROWS_PER_STEP]
+            low += ROWS_PER_STEP
+        if high - low >= ROWS_PER_STEP // 2 or low < high == len(rows):
+            yield rows[low:high]
+            low = high
 
 
 def _unleased(each: Range) -> Range:
     """A record that waits for its dead letter is delivered again too. If a state could ask for letters,
     whoever may restore a queue could have records copied that they may not read.
     """
-    each = each._replace(history=each.history._replace(tried=0))
+    if each.history.tried:
+        each = each._replace(history=each.history._replace(tried=0))
     return each if each.state in (WAITING, PARKED) else each._replace(state=WAITING, time_ms=0)
 
 
+def could_fit(frozen: FrozenState, max_bytes: int) -> bool:
+    """Return False if the plain form certainly exceeds `max_bytes`: each column takes at least a byte."""
+    return len(frozen.rows) * len(Range._fields) <= max_bytes
+
+
+def plain_state(
+    frozen: FrozenState, pieces: Sequence[QueuePiece], max_bytes: int
+) -> tuple[QueueChange, bool]:
+    """Return the state as one message, and whether it is whole. `pieces` are needed only if it `could_fit`.
+
+    If it exceeds `max_bytes`, each partition restarts at its lowest unfinished offset instead.
+    """
+    if could_fit(frozen, max_bytes) and (whole := join(pieces)).ByteSize() <= max_bytes:
+        return whole, True
+    return encode(replace(frozen.header, blocked=None), frozen.lowest_unfinished, {}, []), False
+
+
+def export_state(state: QueueState, max_bytes: int) -> tuple[QueueChange, bool]:
+    """Return the `plain_state` in one step."""
+    frozen = freeze(state)
+    return plain_state(frozen, [piece for piece, _ in Packer().pieces(frozen)], max_bytes)
+
+
 def check_state(change: QueueChange, partition_count: int, *, orders_by_key: bool) -> None:
-    """Raise unless `export_state` could have returned this for a topic with that many partitions."""
+    """Run `checking` in one step."""
+    deque(checking(change, partition_count, orders_by_key=orders_by_key), maxlen=0)
+
+
+def checking(change: QueueChange, partition_count: int, *, orders_by_key: bool) -> Iterator[None]:
+    """Raise unless an export could have returned this for a topic with that many partitions.
+
+    This generator yields regularly, so that the caller can let other tasks run.
+    """
     if len(UnknownFieldSet(change)):
         raise UnsupportedFeatureError("the queue has state that this broker version does not support")
     count, ends = len(change.partitions), {each.partition: each.offset for each in change.cursors}
@@ -81,13 +172,13 @@ def check_state(change: QueueChange, partition_count: int, *, orders_by_key: boo
         all(DEAD_LETTERS <= each < partition_count for each in ends),
         f"it has a partition that the topic, with {partition_count}, does not have",
     )
-    _check_rows(change, ends, orders_by_key=orders_by_key)
+    yield from _check_rows(change, ends, orders_by_key=orders_by_key)
 
 
-def _check_rows(change: QueueChange, ends: dict[int, int], *, orders_by_key: bool) -> None:
+def _check_rows(change: QueueChange, ends: dict[int, int], *, orders_by_key: bool) -> Iterator[None]:
     passed: dict[int, int] = {}
     heads = set()
-    for each in decode_rows(change):
+    for number, each in enumerate(decode_rows(change), 1):
         partition = each.partition
         is_placed = passed.get(partition, 0) <= each.start and each.end <= ends.get(partition, 0)
         _require(is_placed, "its ranges overlap, or lie beyond their cursor")
@@ -102,6 +193,8 @@ def _check_rows(change: QueueChange, ends: dict[int, int], *, orders_by_key: boo
             _require(is_head and (partition, each.key) not in heads, "its keys are not in order")
             heads.add((partition, each.key))
         passed[partition] = each.end
+        if number % ROWS_PER_STEP == 0:
+            yield
 
 
 def _require(holds: object, fault: str) -> None:
@@ -110,22 +203,41 @@ def _require(holds: object, fault: str) -> None:
 
 
 def import_state(state: QueueState, change: QueueChange, topic_id: bytes, dead_letters_id: bytes) -> None:
-    """Replace `state` with a checked one. Without `dead_letters_id`, its dead letters stay as they are."""
-    header = replace(
+    """Run `importing` in one step."""
+    deque(importing(state, change, topic_id, dead_letters_id), maxlen=0)
+
+
+def importing(
+    state: QueueState, change: QueueChange, topic_id: bytes, dead_letters_id: bytes
+) -> Iterator[None]:
+    """Fill an empty `state` from a checked one, yielding regularly. Without `dead_letters_id`, the dead
+    letters are left out.
+    """
+    state.header = replace(
         decode_header(change),
         topic_id=topic_id,
-        dead_letters_id=dead_letters_id or state.header.dead_letters_id,
-        redrive_offset=change.redrive_offset if dead_letters_id else state.header.redrive_offset,
-        letters=change.letters if dead_letters_id else state.header.letters,
+        dead_letters_id=dead_letters_id,
+        redrive_offset=change.redrive_offset if dead_letters_id else 0,
+        letters=change.letters if dead_letters_id else 0,
         worked_in_mirror=0,
     )
-    kept = set() if dead_letters_id else {DEAD_LETTERS}
-    for partition in state.cursors.keys() - kept:
-        state.cut(partition, 0)
-    state.header = header
+    left_out = set() if dead_letters_id else {DEAD_LETTERS}
     for cursor in change.cursors:
-        if cursor.partition not in kept:
+        if cursor.partition not in left_out:
             state.set_cursor(cursor.partition, Cursor(cursor.offset))
-    for row in decode_rows(change):
-        if row.partition not in kept:
+    for number, row in enumerate(decode_rows(change), 1):
+        if row.partition not in left_out:
             state.put(row)
+        if number % ROWS_PER_STEP == 0:
+            yield
+
+
+def keep_letters(state: QueueState, old: QueueState) -> None:
+    """Give an imported state that has no dead letters those of the state that it replaces."""
+    header = state.header
+    header.dead_letters_id, header.redrive_offset = old.header.dead_letters_id, old.header.redrive_offset
+    header.letters = old.header.letters
+    if DEAD_LETTERS in old.cursors:
+        state.set_cursor(DEAD_LETTERS, old.cursors[DEAD_LETTERS])
+    for row in old.between(DEAD_LETTERS, 0, END):
+        state.put(row)

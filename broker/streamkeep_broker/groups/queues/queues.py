@@ -15,7 +15,7 @@ from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
-from streamkeep_broker.groups.queues.portable import check_state
+from streamkeep_broker.groups.queues.portable import checking, importing
 from streamkeep_broker.groups.queues.redefinition import (
     advice_on_change,
     can_become,
@@ -23,7 +23,7 @@ from streamkeep_broker.groups.queues.redefinition import (
     drop_order,
     move_letters,
 )
-from streamkeep_broker.groups.queues.state import Cursor
+from streamkeep_broker.groups.queues.state import Cursor, QueueState
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
 from streamkeep_broker.groups.shares.membership import check_level, refuse_offsets
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
@@ -252,11 +252,33 @@ class Queues:
         )
         self._store.write_together([*changes, queue_change(name, new)])
 
-    def replace(self, name: str, request: RestoreQueue) -> bool:
-        """Give a queue the state that it has in another cluster, and create it if necessary.
+    def load(self, name: str, request: RestoreQueue, state: QueueState) -> Iterator[None]:
+        """Check the state in the request, and fill the empty `state` for `replace`, yielding regularly."""
+        if (topic := self._check_replacement(name, request)) is None:
+            return
+        is_ordered = request.queue.definition.orders_by_key
+        yield from checking(request.state, len(topic.partitions), orders_by_key=is_ordered)
+        if not request.validate_only:
+            yield from importing(state, request.state, topic.topic_id, request.dead_letters_id)
+
+    def replace(self, name: str, request: RestoreQueue, state: QueueState) -> bool:
+        """Give a queue the loaded `state` that it has in another cluster, and create it if necessary.
 
         Returns False, and changes nothing, if that would undo work that was done in this cluster.
         """
+        if self._check_replacement(name, request) is None:
+            return False
+        if request.validate_only:
+            return True
+        queue, definition = self._hosted.get(name), request.queue.definition
+        if queue is not None and queue.definition != definition:
+            self._write_definition(queue, JoinQueue(definition=definition))
+        self.create(name, request.queue)
+        self.find(name).restore(state, letters=request.state.letters)
+        return True
+
+    def _check_replacement(self, name: str, request: RestoreQueue) -> TopicImage | None:
+        """Raise unless the queue may be restored. Returns its topic, or None if it keeps its own state."""
         if (level := self._environment.topics.image.feature_level) < RECOVERY_FEATURE_LEVEL:
             raise UnsupportedFeatureError(
                 f"restoring a queue needs feature level {RECOVERY_FEATURE_LEVEL}, not {level}"
@@ -268,18 +290,12 @@ class Queues:
             check_mirror_version(topic.name, topic.mirror_version, request.mirror_version)
         if request.dead_letters_id:
             self._topic(request.dead_letters_id, definition.dead_letters)
-        check_state(request.state, len(topic.partitions), orders_by_key=definition.orders_by_key)
         if (queue := self._hosted.get(name)) is not None:
             if queue.group.members or queue.state.holders:
                 raise GroupNotEmptyError(f"queue {name} has workers, so its state cannot be replaced")
             if queue.has_worked_in_mirror:
-                return False
-        if not request.validate_only:
-            if queue is not None and queue.definition != definition:
-                self._write_definition(queue, JoinQueue(definition=definition))
-            self.create(name, request.queue)
-            self.find(name).restore(request.state, topic.topic_id, request.dead_letters_id)
-        return True
+                return None
+        return topic
 
     def _topic(self, topic_id: bytes, name: str) -> TopicImage:
         image = self._environment.topics.image

@@ -12,6 +12,7 @@ from streamkeep.mirror.comparison.stored import left_ahead, stored_findings
 from streamkeep.mirror.durability import durability_of, weakenings
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.points import first_offsets, left_out, partitions_of, voided_partitions
+from streamkeep.mirror.progress.queue_states import partial_queues
 from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.authorization.terms import (
     ANY_PRINCIPAL,
@@ -124,6 +125,8 @@ def _of_points(state: LinkState, mirrors: Sequence[TopicInfo]) -> Iterator[Findi
             yield codes.MIRROR_CUT(topic=mirror.name, partition=number)
         for number, offsets in left_out(point, mirror).items():
             yield codes.RECORDS_LEFT_OUT(topic=mirror.name, partition=number, offsets=offsets)
+        for name, jobs in partial_queues(point.point, state.pieces):
+            yield codes.QUEUE_PARTIAL(topic=mirror.name, group=name, jobs=f"{jobs:,}")
     names = {each.name for each in mirrors}
     for each in state.status.topics:
         if each.topic in names and each.skipped_offsets:

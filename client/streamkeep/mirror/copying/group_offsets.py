@@ -11,15 +11,18 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from streamkeep._cluster.client import Client
-from streamkeep._cluster.routing import ask_hosts, group_host
+from streamkeep._cluster.routing import ask_hosts
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.mirror.catalog import admin_of
 from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
+from streamkeep.mirror.progress.queue_states import jobs_at_risk
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
+from streamkeep_common.packed_queues import join
 from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest, CommitOffsetsResponse, TopicOffsets
@@ -36,6 +39,8 @@ GROUPS_AT_A_TIME = 64
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
 
+_logger = get_logger(__name__)
+
 
 class CopiedGroups(NamedTuple):
     """The result of copying group offsets, which lists only the groups that were not copied exactly."""
@@ -48,8 +53,8 @@ class CopiedGroups(NamedTuple):
     """Those of the `active` groups that lack one of the offsets, or have a lower one."""
     kept_queues: list[str]
     """The work queues that keep their state, because their workers have finished jobs in the mirror."""
-    partial_queues: list[str]
-    """The work queues of which only the lowest unfinished offsets were copied."""
+    partial_queues: dict[str, int]
+    """The work queues of which only the lowest unfinished offsets were copied, with their jobs at risk."""
     rewound: set[str]
     """Below feature level 11, the groups that were moved back, although they may have committed there."""
     kept_configs: list[str]
@@ -66,6 +71,7 @@ async def commit_groups(
     restored: dict[str, bytes] | None = None,
     copied: CopiedOffsets | None = None,
     shares: ShareGroupCopier | None = None,
+    unpacks: bool = True,
 ) -> CopiedGroups:
     """Copy the group offsets and queue states in `points` (snapshots of the source's offsets) to the
     destination, for the topics in `mirrors`. Offsets that are already committed are skipped.
@@ -73,7 +79,8 @@ async def commit_groups(
     A commit fails if the topic's mirror state has changed since `mirrors` was read, as after a failover. The
     brokers do not move back a group that has committed in a mirror itself; below feature level 11, `copied`
     is needed to recognize one. `restored` lets a caller that repeats the call skip the queues that have not
-    changed, and `shares` likewise the share groups. All three are updated.
+    changed, and `shares` likewise the share groups. All three are updated. Without `unpacks`, a packed
+    queue gets only its plain, partial state.
     """
     groups = _merged(points, mirrors)
     shares = shares or ShareGroupCopier(client, timeout_s=timeout_s)
@@ -84,8 +91,10 @@ async def commit_groups(
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
     copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored, copied)
     ordered = list(groups.values())
+    if unpacks:
+        await _unpack(client, ordered)
     is_delicate = any(it.HasField("queue_state") or _would_rewind(it, current[it.group]) for it in ordered)
-    if is_delicate and not await _has_recovery_level(client):
+    if is_delicate and await feature_level(client) < RECOVERY_FEATURE_LEVEL:
         for group in ordered:
             group.ClearField("queue_state")
             copy.spare_moved(group, current[group.group])
@@ -102,8 +111,21 @@ async def commit_groups(
     return copy.result._replace(failed=shared.failed | copy.result.failed, kept_configs=shared.kept)
 
 
-async def _has_recovery_level(client: Client) -> bool:
-    return (await admin_of(client).describe_cluster()).feature_level >= RECOVERY_FEATURE_LEVEL
+async def feature_level(client: Client) -> int:
+    return (await admin_of(client).describe_cluster()).feature_level
+
+
+async def _unpack(client: Client, groups: Sequence[GroupPoint]) -> None:
+    """Give the packed queues their whole states, if the cluster can load those."""
+    packed = [each for each in groups if each.HasField("packed_queue")]
+    level = await feature_level(client) if packed else 0
+    for group in (each for each in packed if each.packed_queue.feature_level <= level):
+        try:
+            group.queue_state.CopyFrom(join(group.packed_queue.pieces))
+        except ValueError as error:
+            _logger.warning("cannot unpack the state of queue %s: %s", group.group, error)
+        else:
+            group.is_queue_whole = True
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
@@ -114,11 +136,14 @@ def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) ->
     mean nothing in the destination.
     """
     groups: dict[str, GroupPoint] = {}
-    for group in (each for point in points for each in point.groups):
+    for point, group in ((each, it) for each in points for it in each.groups):
         for offsets in (each for each in group.topics if each.topic in mirrors):
             merged = groups.setdefault(group.group, GroupPoint(group=group.group))
             if group.HasField("queue"):
                 merged.queue.CopyFrom(group.queue)
+                merged.finished_jobs = jobs_at_risk(group, point)
+            if group.HasField("packed_queue"):
+                merged.packed_queue.CopyFrom(group.packed_queue)
             if group.HasField("queue_state"):
                 merged.queue_state.CopyFrom(group.queue_state)
                 merged.is_queue_whole = group.is_queue_whole
@@ -141,7 +166,7 @@ class _Copy:
     validate_only: bool
     restored: dict[str, bytes]
     copied: CopiedOffsets | None
-    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set(), []))
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], {}, set(), []))
 
     def spare_moved(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
         """Remove from `group` the offsets that would undo its own commits in the mirrors."""
@@ -166,7 +191,7 @@ class _Copy:
             self.result.failed[owning_group(group.group, group.queue)] = current
             return
         if group.HasField("queue") and not (group.HasField("queue_state") and group.is_queue_whole):
-            self.result.partial_queues.append(group.group)
+            self.result.partial_queues[group.group] = group.finished_jobs
         try:
             await (self._restore if group.HasField("queue_state") else self._commit)(group, current)
         except GroupNotEmptyError:
@@ -218,9 +243,16 @@ class _Copy:
             raise_if_error(failure.error)
 
     async def _alter(self, request: AlterQueueRequest) -> AlterQueueResponse:
-        return await group_host(self.client, request.queue).call(
-            ALTER_QUEUE, request, timeout_s=self.timeout_s
-        )
+        """One call may take the whole timeout, because a repeated one would load a large state afresh."""
+
+        async def ask(address: str, _groups: Sequence[str], call_s: float) -> Sequence[AlterQueueResponse]:
+            return [await self.client.call_broker(address, ALTER_QUEUE, request, timeout_s=call_s)]
+
+        name = request.queue
+        response = (await ask_hosts(self.client, [name], ask, timeout_s=self.timeout_s))[name]
+        if isinstance(response, StreamkeepError):
+            raise response
+        return response
 
 
 def _would_rewind(group: GroupPoint, current: Offsets | StreamkeepError) -> bool:

@@ -37,10 +37,12 @@ from streamkeep.mirror.copying.starts import first_cuts
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.progress.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.progress.points import PendingPoint, PendingPoints, Progress, covers, stored_points
+from streamkeep.mirror.progress.queue_states import StoredPieces, limit_to_level, needed_level
 from streamkeep.mirror.progress.state import (
     ACLS,
     COMPARISON,
     PENDING,
+    PIECE,
     POINT,
     STATUS,
     USED,
@@ -66,7 +68,7 @@ from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorCut
-from streamkeep_proto.v1.mirror_state_pb2 import StoredComparison, StoredStatus
+from streamkeep_proto.v1.mirror_state_pb2 import StoredComparison, StoredPoint, StoredStatus
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TopicPoint
 
 ROUND_S = 1.0
@@ -118,7 +120,7 @@ class Leader:
         self._growing: set[str] = set()
         self._first_topics: set[str] | None = None
         self._no_bucket_until_s = float("-inf")
-        self._knows_holds = False
+        self._feature_level = 0
         self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
@@ -158,9 +160,14 @@ class Leader:
         else:
             self._errors.pop(what, None)
 
-    async def _write(self, records: Mapping[str, Message]) -> None:
+    async def _write(self, records: Mapping[str, Message | None]) -> None:
         async with self._writing:
             await write_state(self._writer, self._config.name, records)
+
+    async def _learn_level(self, needed: int) -> None:
+        """Read the destination's feature level, unless it is known to be high enough."""
+        if self._feature_level < needed:
+            self._feature_level = (await admin_of(self._client).describe_cluster()).feature_level
 
     def _copying(self) -> list[tuple[SourceTopic, TopicInfo]]:
         """Return the source topic and the current mirror of each topic that is being copied."""
@@ -188,6 +195,8 @@ class Leader:
                 # restore point may also have written to.
                 now = [source for source, _ in self._copying()]
                 if point is not None and covers(point, now):
+                    await self._learn_level(needed_level(point))
+                    limit_to_level(point, self._feature_level)
                     relayed = {each.name for each in (*topics, *now) if each.mirror_of}
                     self._source_points = {each.topic: each for each in point.topics}
                     self._pending.add(PendingPoint(point, asked_ms, deleted_below, relayed))
@@ -211,9 +220,8 @@ class Leader:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
         pairs = filter(None, (each.pair for each in plans.values()))
-        if not self._knows_holds and any(planning.hold_change(*each) is not None for each in pairs):
-            cluster = await admin_of(self._client).describe_cluster()
-            self._knows_holds = cluster.feature_level >= HOLD_FEATURE_LEVEL
+        if any(planning.hold_change(*each) is not None for each in pairs):
+            await self._learn_level(HOLD_FEATURE_LEVEL)
         for _ in range(2):  # A mirror that the first pass has created is tiered in the second.
             has_changed = False
             for name, plan in plans.items():
@@ -264,7 +272,7 @@ class Leader:
         """Copy the settings and the hold in one change, so that no failover finds one without the other."""
         has_lost = planning.has_lost_settings(source, mirror)
         changed, unset = ({}, []) if has_lost else planning.setting_changes(source, mirror)
-        hold = planning.hold_change(source, mirror) if self._knows_holds else None
+        hold = planning.hold_change(source, mirror) if self._feature_level >= HOLD_FEATURE_LEVEL else None
         if is_due := bool(changed or unset) or hold is not None:
             await alter_mirror_settings(
                 self._client, mirror.name, mirror.mirror.version, changed, unset, hold=hold
@@ -304,6 +312,7 @@ class Leader:
     async def _store_points(self) -> None:
         check_s, status_due_s = ROUND_S, float("-inf")
         known: dict[TopicPartition, Progress] = {}
+        pieces = StoredPieces(self._destination.state.points, self._destination.state.pieces)
         while True:
             if await self._has_point.wait(check_s if self._pending else ROUND_S):
                 check_s = FIRST_CHECK_S
@@ -316,7 +325,7 @@ class Leader:
             # The status keeps a partition's counts while its progress cannot be read.
             known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
             self._deleted_below = {each: found.checkpoint.intact_from for each, found in known.items()}
-            records: dict[str, Message] = {}
+            records: dict[str, Message | None] = {}
             if (complete := self._pending.pop_complete(progress, self._joining_topics(mirrors))) is not None:
                 parts = stored_points(complete, mirrors, self._config)
                 for source, mirror in self._copying():
@@ -324,7 +333,7 @@ class Leader:
                     if source.name in parts and planning.has_lost_settings(source, mirror):
                         for partition in parts[source.name].point.topics[0].partitions:
                             partition.log_start_offset = 0
-                records = {POINT + topic: each for topic, each in parts.items()}
+                records = _point_records(parts, pieces)
             if records or self._clock.monotonic() >= status_due_s:
                 records |= self._used_offsets(mirrors, records) | self._upload_limits(mirrors)
                 await self._write({**records, STATUS: self._status(known)})
@@ -357,6 +366,8 @@ class Leader:
         if not waiting or (oldest := self._pending.oldest) is None:
             return {}
         parts = stored_points(oldest, waiting, self._config)
+        for group in (it for each in parts.values() for it in each.point.groups):
+            group.ClearField("packed_queue")
         return {PENDING + name: each for name, each in parts.items() if each != state.pending.get(name)}
 
     def _used_offsets(self, mirrors: Mapping[str, TopicInfo], points: Collection[str]) -> dict[str, Message]:
@@ -482,6 +493,7 @@ class Leader:
                     restored=restored,
                     copied=given,
                     shares=shares,
+                    unpacks=False,  # That takes the brokers seconds, so it is left to a failover.
                 )
                 for group in sorted(copied.rewound):
                     _logger.warning(
@@ -512,3 +524,13 @@ class Leader:
         pairs = (each.pair for each in self._plan(await self._source.describe()).values())
         has_lost = any(planning.has_lost_settings(*each) for each in filter(None, pairs))
         return bool(self._destination.mirrors) and not has_lost
+
+
+def _point_records(points: Mapping[str, StoredPoint], pieces: StoredPieces) -> dict[str, Message | None]:
+    """Return the records that store these points, in an order in which no reader misses a piece."""
+    new, unused = pieces.update(points)
+    return {
+        **{PIECE + each.digest.hex(): each for each in new},
+        **{POINT + topic: each for topic, each in points.items()},
+        **{PIECE + each.hex(): None for each in unused},
+    }

@@ -49,6 +49,7 @@ from streamkeep.mirror.operations.truncation import (
     plan_promotion,
 )
 from streamkeep.mirror.progress.points import partitions_in, partitions_of, point_of_partition
+from streamkeep.mirror.progress.queue_states import with_pieces
 from streamkeep.mirror.progress.state import (
     AHEAD,
     USED,
@@ -320,7 +321,7 @@ class Promotion:
 
     async def _move_groups(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
-        stored = [each.point for each in map(state.point_of, mirrors) if each is not None]
+        stored = [with_pieces(each.point, state.pieces) for each in map(state.point_of, mirrors) if each]
         points = stored if self.source_groups is None else [self.source_groups]
         await self._set_groups(points, mirrors, state, self._report, dry_run=dry_run)
 

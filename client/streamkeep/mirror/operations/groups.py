@@ -69,11 +69,12 @@ def _of_outcome(copied: CopiedGroups) -> Iterator[Finding]:
     for kind, groups in (
         (codes.GROUP_ACTIVE, copied.active),
         (codes.GROUP_REWOUND, copied.rewound),
-        (codes.QUEUE_PARTIAL, copied.partial_queues),
         (codes.QUEUE_KEPT, copied.kept_queues),
         (codes.GROUP_CONFIGS_KEPT, copied.kept_configs),
     ):
         yield from (kind(group=each) for each in sorted(groups))
+    for name, jobs in sorted(copied.partial_queues.items()):
+        yield codes.QUEUE_PARTIAL(group=name, jobs=f"{jobs:,}")
 
 
 async def _check_active(

@@ -356,8 +356,9 @@ def judge_switchover(
     findings = codes.rated(findings, Severity.NOTICE, {companions.SCHEMAS_APART})
     new = sorted(set(compared).difference(moving))
     findings += (codes.TOPIC_NOT_COPIED(topic=each, why="it is newer than this command") for each in new)
-    # A switchover reads the groups from the source itself, so it does not matter which the link can see.
+    # A switchover reads the groups from the source itself, so it does not matter what the link has of them.
     findings = [each for each in findings if (each.kind, each.item) != (codes.GROUPS_HIDDEN, codes.LINK_USER)]
+    findings = [each for each in findings if each.kind is not codes.QUEUE_PARTIAL]
     refuse(findings)
     return [each for each in findings if each.code != codes.MOVE_UNFINISHED.code]  # That is this very move.
 
@@ -368,7 +369,7 @@ def failover_findings(
     """Yield each way in which a failover of `mirrors` loses more than the link's lag says, given the link's
     last comparison. A failover cannot wait for anything, so it goes on even after an error.
     """
-    compared = [each for each in compared if each.kind not in codes.SETTLED_BY_A_MOVE]
+    compared = [each for each in compared if each.kind not in {*codes.SETTLED_BY_A_MOVE, codes.QUEUE_PARTIAL}]
     yield from compared
     stopped = {
         each.topic for each in compared if each.kind in (codes.TOPIC_STOPPED, codes.SCHEMAS_NOT_COPIED)

@@ -133,7 +133,7 @@ async def unselected_groups(config: LinkConfig, source: Client, topics: Sequence
     everything = replace(config, groups=("*",), exclude_groups=())
     if not topics or (tuple(config.groups) == everything.groups and not config.exclude_groups):
         return []
-    async with aclosing(ClusterSource(source, everything, queue_state_bytes=0)) as reading:
+    async with aclosing(ClusterSource(source, everything, queue_bytes=0)) as reading:
         point = await reading.take_point([source_topic(each) for each in topics])
     names = filter(everything.selects_group, sorted(group_names(point)))
     return [codes.GROUP_UNSELECTED(group=each) for each in names if not config.selects_group(each)]

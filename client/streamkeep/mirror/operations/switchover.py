@@ -39,9 +39,14 @@ from streamkeep.mirror.operations.steps import (
 )
 from streamkeep.mirror.operations.survey import Survey, unselected_groups
 from streamkeep.mirror.progress.points import group_names, partitions_in, selected_groups
-from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
+from streamkeep.mirror.sources.cluster import (
+    PLAIN_QUEUE_BYTES,
+    WHOLE_QUEUE_BYTES,
+    ClusterSource,
+    source_topic,
+)
 from streamkeep_common.errors import AuthorizationFailedError
-from streamkeep_common.findings import Severity
+from streamkeep_common.findings import Severity, messages
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -79,10 +84,8 @@ async def switchover(
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
         mirrors = [each for each in moving if each.mirror.state != TOPIC_WRITABLE]
-        async with (
-            aclosing(ClusterSource(source, config, queue_state_bytes=WHOLE_QUEUE_BYTES)) as reading,
-            StoredPoints(destination, config.name) as stored,
-        ):
+        reading = ClusterSource(source, config, queue_bytes=WHOLE_QUEUE_BYTES, plain_bytes=PLAIN_QUEUE_BYTES)
+        async with aclosing(reading), StoredPoints(destination, config.name) as stored:
             survey = Survey(config, reading, destination, stored, topics)
             if mirrors:
                 move = _Move(survey, source, report, progress, keep_ahead=keep_ahead or dry_run)
@@ -153,6 +156,8 @@ class _Move:
             self._report.add(await open_transactions(self._source, old))
             await self._promotion.plan(mirrors)
             return
+        for text in messages(each for each in self._report.details if each.kind is codes.QUEUE_PARTIAL):
+            self._progress(f"warning: {text}")
         self._progress("freezing the source's topics")
         began_s = self._source.clock.monotonic()
         frozen = await freeze(self._source, old, self._config.name, self._destination)

@@ -16,18 +16,26 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import KIB
+from streamkeep_common.packed_queues import pack
 from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
-from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint, TopicPoint
+from streamkeep_proto.v1.restore_points_pb2 import (
+    GroupPoint,
+    PackedQueue,
+    PartitionPoint,
+    RestorePoint,
+    TopicPoint,
+)
 
 MAX_PENDING = 16
 NEW_TOPIC_WAIT_MS = 5_000
 """How far a new topic's first copy may be behind a restore point that still waits for it."""
 MAX_QUEUE_STATES_BYTES = 256 * KIB
-"""The most that the states of work queues may add to one topic's stored point, which must fit in a batch."""
+"""The most that plain states of queues may add to one topic's stored point, which must fit in a batch."""
 
 
 class PendingPoint(NamedTuple):
@@ -205,11 +213,23 @@ def stored_points(
                     group=group.group, topics=[offsets], queue=queue
                 )
                 queue_bytes[offsets.topic] += group.queue_state.ByteSize()
-                if group.HasField("queue_state") and queue_bytes[offsets.topic] <= MAX_QUEUE_STATES_BYTES:
-                    added.queue_state.CopyFrom(group.queue_state)
-                    added.is_queue_whole = group.is_queue_whole
+                if group.HasField("queue_state"):
+                    _add_state(added, group, has_room=queue_bytes[offsets.topic] <= MAX_QUEUE_STATES_BYTES)
     _add_configs(point, [parts[name].point for name in sorted(parts)])
     return parts
+
+
+def _add_state(added: GroupPoint, group: GroupPoint, *, has_room: bool) -> None:
+    if has_room:
+        added.queue_state.CopyFrom(group.queue_state)
+        added.is_queue_whole = group.is_queue_whole
+    if group.HasField("finished_jobs"):
+        added.finished_jobs = group.finished_jobs
+    if group.HasField("packed_queue"):
+        added.packed_queue.CopyFrom(group.packed_queue)
+    elif group.is_queue_whole and not has_room:
+        pieces = [pack(group.queue_state)]
+        added.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=RECOVERY_FEATURE_LEVEL))
 
 
 def _add_configs(point: RestorePoint, parts: Sequence[RestorePoint]) -> None:

@@ -20,6 +20,7 @@ from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, TopicExistsError, UnknownGroupError, UnknownTopicError
+from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import TopicPartitions
 from streamkeep_proto.v1.mirror_state_pb2 import (
@@ -32,9 +33,10 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
     TopicControl,
     UsedOffsets,
 )
+from streamkeep_proto.v1.restore_points_pb2 import QueuePiece
 
 POINT, SEED, USED, CONTROL, STATUS, ACLS = "point/", "seed/", "used/", "control/", "status", "acls"
-PENDING, AHEAD, COMPARISON = "pending/", "ahead/", "comparison"
+PENDING, AHEAD, COMPARISON, PIECE = "pending/", "ahead/", "comparison", "piece/"
 
 TRANSACTION_TIMEOUT_MS = 10_000
 """The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
@@ -62,10 +64,12 @@ class LinkState:
     `points` has each topic's latest restore point, a snapshot of the source's offsets that the mirror has
     reached. `seeds` has the initial leader epochs of mirrors that used to be writable topics. `pending`
     has the oldest point that a tiered mirror was still catching up with before its first one was stored.
+    `pieces` has the data of the packed queues in `points`, by digest.
     """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
     pending: dict[str, StoredPoint] = field(default_factory=dict)
+    pieces: dict[bytes, bytes] = field(default_factory=dict)
     seeds: dict[str, EpochSeed] = field(default_factory=dict)
     used: dict[str, UsedOffsets] = field(default_factory=dict)
     controls: dict[str, TopicControl] = field(default_factory=dict)
@@ -125,7 +129,7 @@ class LinkState:
         for record in batch.records():
             try:
                 self._apply((record.key or b"").decode(errors="replace"), record.value or b"")
-            except DecodeError as error:
+            except (DecodeError, ValueError) as error:
                 _logger.warning(
                     "skipping unreadable link state at offset %d of %s: %s",
                     record.offset,
@@ -138,6 +142,11 @@ class LinkState:
             self.points[key.removeprefix(POINT)] = StoredPoint.FromString(value)
         elif key.startswith(PENDING):
             self.pending[key.removeprefix(PENDING)] = StoredPoint.FromString(value)
+        elif key.startswith(PIECE) and value:
+            piece = QueuePiece.FromString(value)
+            self.pieces[piece.digest] = piece.data
+        elif key.startswith(PIECE):
+            self.pieces.pop(bytes.fromhex(key.removeprefix(PIECE)), None)
         elif key.startswith(SEED):
             self.seeds[key.removeprefix(SEED)] = EpochSeed.FromString(value)
         elif key.startswith(USED):
@@ -185,15 +194,18 @@ def state_writer(client: Client, link: str) -> Producer[bytes, bytes]:
         transaction_timeout_ms=TRANSACTION_TIMEOUT_MS,
         delivery_timeout_ms=TRANSACTION_TIMEOUT_MS,
         compression="zstd",
+        batch_bytes=128 * KIB,  # The cluster's default for max_batch_bytes may be low.
     )
 
 
-async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapping[str, Message]) -> None:
+async def write_state(
+    producer: Producer[bytes, bytes], link: str, records: Mapping[str, Message | None]
+) -> None:
     """Write `records` to a mirror link's state topic in one transaction. `producer` must come from the
-    function `state_writer`.
+    function `state_writer`. None deletes a key.
     """
     keys = [key.encode() for key in records]
-    values = [each.SerializeToString() for each in records.values()]
+    values = [None if each is None else each.SerializeToString() for each in records.values()]
     async with producer.transaction() as transaction:
         await transaction.send_many(state_name(link), values, keys=keys, partition=0)
 

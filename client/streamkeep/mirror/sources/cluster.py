@@ -13,6 +13,7 @@ from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.durability import durability_of
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.mirror.selections import Selections
+from streamkeep.mirror.sources.packed import PointTaker
 from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
 from streamkeep_common.holds import hold_of
@@ -20,6 +21,7 @@ from streamkeep_common.image.access import Acl
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import KIB
 from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
+from streamkeep_common.packed_queues import MAX_QUEUE_BYTES
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
@@ -39,21 +41,31 @@ from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC
 POINT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 5.0
 QUEUE_STATE_BYTES = 16 * KIB
-"""The largest state of a work queue that a running link copies whole. It is stored every second."""
-WHOLE_QUEUE_BYTES = 1_024 * KIB
-"""The largest one that a switchover or a backup keeps whole."""
+"""The largest state of a work queue that a running link copies in the plain form, every second."""
+PLAIN_QUEUE_BYTES = 1_024 * KIB
+"""The same for a switchover or a backup. Brokers and clients of 0.5.0 know only that form."""
+WHOLE_QUEUE_BYTES = MAX_QUEUE_BYTES
+"""The largest state that is copied at all. It is packed if it is too large for the plain form."""
 
 
 class ClusterSource:
     """Implements `Source` with a client of a Streamkeep cluster. Closing it leaves the client open.
 
-    A restore point has the whole state of each work queue that needs at most `queue_state_bytes`.
+    A restore point has the whole state of each work queue that needs at most `queue_bytes`. The state is
+    packed if it needs more than `plain_bytes`.
     """
 
     def __init__(
-        self, client: Client, config: LinkConfig, *, queue_state_bytes: int = QUEUE_STATE_BYTES
+        self,
+        client: Client,
+        config: LinkConfig,
+        *,
+        queue_bytes: int = WHOLE_QUEUE_BYTES,
+        plain_bytes: int = QUEUE_STATE_BYTES,
     ) -> None:
-        self._queue_state_bytes = queue_state_bytes
+        self._queue_bytes = queue_bytes
+        self._plain_bytes = min(plain_bytes, queue_bytes)
+        self._points = PointTaker(self._ask_for_point)
         self._client = client
         self._admin = admin_of(client)
         self._config = config
@@ -71,9 +83,13 @@ class ClusterSource:
             topic_ids=[each.topic_id for each in topics],
             groups=self._config.groups,
             exclude_groups=[f"{STATE_PREFIX}*", *self._config.exclude_groups][:MAX_PATTERNS],
-            queue_state_bytes=self._queue_state_bytes,
+            queue_state_bytes=self._plain_bytes,
+            packed_queue_bytes=self._queue_bytes,
             knows_share_groups=True,
         )
+        return await self._points.take(request)
+
+    async def _ask_for_point(self, request: TakeRestorePointRequest) -> RestorePoint:
         address, self._point_broker = self._point_broker or await self._any_broker(), ""
         response = await self._client.call_broker(
             address, TAKE_RESTORE_POINT, request, timeout_s=POINT_TIMEOUT_S
