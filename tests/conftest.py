@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import os
+import re
 import signal
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -12,6 +14,9 @@ from hypothesis import HealthCheck, settings
 
 from tests.nightly import nightly_among
 from tests.suites import SUITES, has_tests_of
+
+_UNAVOIDABLE = re.compile(r"Python 3\.\d+|a real Kafka|one family only|has no IPv6|empty parameter set")
+"""The reasons for skips that remain on Debian 12, as root, after `.ci/install`."""
 
 # No deadline: on a busy machine a slow example says nothing about the code. The suite tries the same inputs
 # every time; `make fuzz` looks for new ones.
@@ -64,6 +69,26 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
         gc.collect()
         gc.freeze()
+
+
+def fail_if_avoidable(report: pytest.TestReport | pytest.CollectReport) -> None:
+    """With REQUIRE_PROGRAMS, fail a test that was skipped for lack of something that can be installed."""
+    if report.skipped and os.environ.get("REQUIRE_PROGRAMS") and not hasattr(report, "wasxfail"):
+        *_, reason = report.longrepr
+        if not _UNAVOIDABLE.search(reason):
+            report.outcome, report.longrepr = "failed", f"{reason}; REQUIRE_PROGRAMS allows no such skip"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    fail_if_avoidable(report := (yield))
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    fail_if_avoidable(report := (yield))
+    return report
 
 
 @pytest.fixture(autouse=True, scope="session")

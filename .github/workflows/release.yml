@@ -17,23 +17,11 @@ jobs:
   tests:
     needs: version
     uses: ./.github/workflows/tests.yml
-
-  released-tests:
-    needs: version
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
-      - run: make released-tests
+    with:
+      is_release: true
 
   wheels:
-    needs: [tests, released-tests]
+    needs: tests
     runs-on: ${{ matrix.system }}
     strategy:
       matrix:

@@ -5,31 +5,52 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      is_release:
+        type: boolean
 
 permissions:
   contents: read
 
 jobs:
+  # On Debian 12 and as root, which `.ci/install` needs. A test that lacks a program fails here.
   linux:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.13"]
+    container:
+      image: debian:12
+      options: --init --privileged # for network namespaces
+    timeout-minutes: 300
+    env:
+      REQUIRE_CHROMIUM: "1"
+      REQUIRE_PROGRAMS: "1"
     steps:
+      - run: >-
+          apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qqy install --no-install-recommends
+          bzip2 ca-certificates curl default-jdk-headless git make maven openssl procps python3-dev python3-venv systemd
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # Some tests run the previous release, which they take from the history.
+      - run: git config --system safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run check quick slow simulations nightly released instructions publishing
+      - if: inputs.is_release
+        run: make released-tests
+        env:
+          REQUIRE_PROGRAMS: "" # The gate decides which of the release's tests still apply.
+
+  newer-python:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.13"
       - run: make check
       - run: make test-all
       - run: make released-tests ONLY=quick
-      - if: matrix.python == '3.11'
-        run: sudo apt-get -qq update && sudo apt-get -qqy install valgrind && make bench ONLY=instructions CHECK=1
-      - run: make site
 
   servers:
     name: make ${{ matrix.goal }}

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from scripts.ci import STEPS, choose, names_to_run
+from tests.conftest import fail_if_avoidable
 from tests.support.console import wait_until
 from tests.support.source import ROOT
 
@@ -80,3 +81,25 @@ def test_an_unknown_step_is_refused_before_anything_runs():
     )
     assert (done.returncode, done.stdout) == (2, "")
     assert "kafka-tools" in done.stderr
+
+
+def test_a_release_waits_for_every_suite_with_its_programs():
+    release, tests = (
+        yaml.safe_load((ROOT / f".github/workflows/{name}.yml").read_text())["jobs"]
+        for name in ("release", "tests")
+    )
+    assert (release["pypi"]["needs"], release["wheels"]["needs"]) == ("wheels", "tests")
+    (run,) = (it["run"] for it in tests["linux"]["steps"] if it.get("run", "").startswith(".ci/run"))
+    assert {"quick", "slow", "simulations", "nightly"} <= set(run.split()[1:]) <= {it.name for it in STEPS}
+    assert tests["linux"]["env"]["REQUIRE_PROGRAMS"]
+
+
+@pytest.mark.parametrize(
+    ("required", "reason", "outcome"),
+    [("1", "needs kcat", "failed"), ("", "needs kcat", "skipped"), ("1", "needs Python 3.12", "skipped")],
+)
+def test_a_missing_program_fails_a_test_where_programs_are_required(monkeypatch, required, reason, outcome):
+    monkeypatch.setenv("REQUIRE_PROGRAMS", required)
+    report = pytest.TestReport("test", ("file", 1, "test"), {}, "skipped", ("file", 1, reason), "setup")
+    fail_if_avoidable(report)
+    assert report.outcome == outcome
