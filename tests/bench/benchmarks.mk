@@ -1,5 +1,5 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
-.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
+.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
 	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups
 
@@ -40,6 +40,10 @@ bench-tier: setup ## Tiered storage on MinIO: reading, producing, a replaced bro
 
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
+
+# ROWS is queues, members or both.
+bench-idle: setup ## What idle queues and group members cost a broker, beside the last release (ROWS, PEERS=none)
+	$(BIN)/python -m tests.bench.idle $(if $(ROWS),--rows $(ROWS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))

@@ -1,19 +1,17 @@
 """`make bench-groups`: what consumer groups cost, and their rebalances beside a real Kafka's.
 
-Three nodes with three replicas and fsync, but for the idle groups, which are all on one broker.
+Three nodes with three replicas and fsync.
 """
 
 import argparse
 import asyncio
-import os
 import time
 from contextlib import AsyncExitStack
-from pathlib import Path
 from statistics import median
 
 from streamkeep import Admin, Client, Consumer, Producer
 from streamkeep._cluster.routing import find_hosts
-from tests.bench.__main__ import WORK, resident_mib
+from tests.bench.__main__ import WORK
 from tests.bench.driver import Driver
 from tests.bench.drivers.drive_streamkeep import send_many
 from tests.bench.peers.kafka import Kafka
@@ -24,9 +22,6 @@ ROUNDS = 3
 COMMITTERS = 32
 COMMIT_S = 4
 RECORDS = 2_000_000
-IDLE_GROUPS = 500
-IDLE_MEMBERS = 4
-IDLE_S = 9
 WAITS = {
     "four": "four members of a new group all read",
     "fifth": "a fifth reads",
@@ -128,28 +123,6 @@ async def replicated(cluster):
         await host_failover(cluster, client, admin)
 
 
-def processor_s(pid):
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
-
-
-async def idle(cluster):
-    """Each member has a partition, and with it a fetch stream beside its session."""
-    (broker,) = cluster.pids("broker")
-    async with Admin(cluster.bootstrap) as admin, AsyncExitStack() as stack:
-        await admin.create_topic("idle", partitions=IDLE_MEMBERS)
-        before_mib = resident_mib([broker])
-        for first in range(0, IDLE_GROUPS, 25):
-            groups = [f"idle-{first + each}" for each in range(25)]
-            client = await stack.enter_async_context(Client(cluster.bootstrap))  # one has 1,000 streams
-            await subscribed(stack, client, "idle", groups * IDLE_MEMBERS)
-        await asyncio.sleep(3 * SETTLE_S)
-        before_s = processor_s(broker)
-        await asyncio.sleep(IDLE_S)
-        share, more_mib = (processor_s(broker) - before_s) / IDLE_S, resident_mib([broker]) - before_mib
-        print(f"{IDLE_GROUPS} idle groups of {IDLE_MEMBERS}: {more_mib:.0f} MiB more, {share:.0%} of a core")
-
-
 def kafka_rebalances():
     kafka = Kafka(WORK, 3)
     kafka.get()
@@ -178,7 +151,6 @@ def main():
     parser.add_argument("--without-kafka", action="store_true")
     arguments = parser.parse_args()
     on_cluster(3, replicated)
-    on_cluster(1, idle)
     if not arguments.without_kafka:
         kafka_rebalances()
 

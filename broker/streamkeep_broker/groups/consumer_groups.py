@@ -105,7 +105,8 @@ class ConsumerGroups:
 
     def tick(self) -> None:
         """Remove expired members and retry failed writes."""
-        for name, member_id in list(self.presences):
+        now_s = self._clock.monotonic()
+        for name, member_id in [key for key, each in self.presences.items() if each.needs_check(now_s)]:
             self._check_member(name, member_id)
         for group in self._store.groups:
             self._rebalances.schedule(group)
@@ -247,6 +248,7 @@ class ConsumerGroups:
         if presence is None or group is None:
             return
         member = group.members[member_id]
+        presence.timeout_s = member.about.session_timeout_ms / 1000
         reason = presence.removal_reason(member, self._clock.monotonic(), self._environment.grace_ms / 1000)
         if reason is None:
             if released := presence.released(member):
@@ -332,10 +334,13 @@ class ConsumerGroups:
         assignments that were held back until its transaction ended.
         """
         key, value = change
-        if value is not None and key.WhichOneof("key") == "assignment":
+        kind = key.WhichOneof("key")
+        if kind == "member" and (presence := self.presences.get((key.member.group, key.member.member_id))):
+            presence.timeout_s = 0.0
+        elif value is not None and kind == "assignment":
             group, member, _ = self._find(key.assignment.group, key.assignment.member_id)
             self._send_assignment(group, member)
-        elif self._withheld and key.WhichOneof("key") == "producer":
+        elif self._withheld and kind == "producer":
             self._send_withheld(key.producer.group)
 
     def _send_withheld(self, name: str) -> None:

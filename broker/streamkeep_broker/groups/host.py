@@ -142,7 +142,8 @@ class GroupShard:
         self.classic.tick()
         self.shares.tick()
         for group in self.store.groups:
-            self._orphans.start(group)
+            if group.producers:
+                self._orphans.start(group)
         self.queues.tick()
 
     async def expire(self) -> None:

@@ -47,11 +47,14 @@ class Presence:
         "processing_since_s",
         "releasing_since_s",
         "stream",
+        "timeout_s",
     )
 
     def __init__(self, now_s: float) -> None:
         self.stream: MemberStream | None = None
         self.last_seen_s = now_s
+        self.timeout_s = 0.0
+        """A copy of the member's session timeout for `needs_check`, or 0 if that may have changed."""
         self.broken_at_s: float | None = None
         """When the member's stream broke.
 
@@ -85,6 +88,11 @@ class Presence:
         """Record since when the member's application has been busy processing, as its heartbeat reports."""
         busy_s = heartbeat.processing_ms / 1000
         self.processing_since_s = now_s - busy_s if busy_s > 0 else None
+
+    def needs_check(self, now_s: float) -> bool:
+        """Return whether `removal_reason` or `released` may have a result. This is much cheaper than they."""
+        is_silent = now_s >= self.last_seen_s + self.timeout_s
+        return is_silent or not self.timeout_s or self.broken_at_s is not None or bool(self._omitted)
 
     def removal_reason(self, member: Member, now_s: float, grace_s: float) -> LeaveReason.ValueType | None:
         """Return the reason to remove the member, or None if its session is alive."""
@@ -132,7 +140,7 @@ class Presence:
         """Return the revoked partitions that the member has confirmed it no longer owns."""
         # A confirmation counts only if the member had seen the revocation. Otherwise an older assignment that
         # is still in flight could give the partition back to it.
-        if not self._omitted:  # The common case; checked for every member twice a second.
+        if not self._omitted:
             return ()
         return [
             each

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from streamkeep_broker.groups.host import GroupHost, GroupShard, fail_remaining
@@ -20,6 +20,8 @@ from streamkeep_common.authorization.quotas import FETCH_BYTES
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto, to_proto
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import ServerStream
+from streamkeep_common.seams.receiving import receive_each
+from streamkeep_common.seams.sending import sender_at_once
 from streamkeep_common.tasks import AutoResetEvent, run_halves
 from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, SHUTTING_DOWN
 from streamkeep_proto.v1.groups_pb2 import (
@@ -42,6 +44,10 @@ MAX_DEFERRED_BYTES = 4 * MIB
 MemberServerStream = ServerStream[MemberRequest, MemberResponse]
 
 
+class _EndedError(Exception):
+    """Stops reading the requests of a session that has ended."""
+
+
 def _is_charged(request: MemberRequest) -> bool:
     """Return whether a group member's request counts against its quotas.
 
@@ -59,6 +65,7 @@ class MemberSession:
         self._host = host
         self._stream = stream
         self._sender = ResponseSender(stream)
+        self._send_at_once = sender_at_once(stream)
         self._shard: GroupShard | None = None
         self._group = ""
         self._member_id = ""
@@ -94,6 +101,8 @@ class MemberSession:
             if on_gone is not None:
                 on_gone()
             return
+        if response.heartbeat and not self._responses and self._send_at_once(response.SerializeToString()):
+            return
         self._responses.append((response, on_gone))
         if len(self._responses) > MAX_UNREAD:
             self._drop_responses()
@@ -126,18 +135,26 @@ class MemberSession:
     # --- requests ---
 
     async def _read(self) -> None:
-        while (request := await self._stream.receive()) is not None:
-            if self._is_over:  # the coordinator has ended the session in the meantime
-                return
-            must_wait = self._deferred or (_is_charged(request) and self._throttle.delay_s())
-            if not self._attempt(self._defer if must_wait else self._handle, request):
-                return
-            while len(self._deferred) > MAX_DEFERRED or self._deferred_bytes > MAX_DEFERRED_BYTES:
-                await self._was_served.wait()
+        try:
+            await receive_each(self._stream, self._take)
+        except _EndedError:
+            return
         while self._deferred and self._deferred[-1].HasField("leave"):
             await self._was_served.wait()
         self._is_over = not self._is_leaving  # a leaving member still awaits the confirmation
         self._has_responses.set()
+
+    def _take(self, request: MemberRequest) -> Awaitable[None] | None:
+        if self._is_over:  # the coordinator has ended the session in the meantime
+            raise _EndedError
+        must_wait = self._deferred or (_is_charged(request) and self._throttle.delay_s())
+        if not self._attempt(self._defer if must_wait else self._handle, request):
+            raise _EndedError
+        return self._wait_for_room() if self._deferred else None
+
+    async def _wait_for_room(self) -> None:
+        while len(self._deferred) > MAX_DEFERRED or self._deferred_bytes > MAX_DEFERRED_BYTES:
+            await self._was_served.wait()
 
     def _attempt(self, handle: Callable[[MemberRequest], None], request: MemberRequest) -> bool:
         """Handle the request. If it is rejected, end the session and return False."""

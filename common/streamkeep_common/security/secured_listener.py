@@ -27,6 +27,7 @@ from streamkeep_common.seams import (
 from streamkeep_common.seams.network import ANONYMOUS, Connection, StreamHandler, UnaryHandler
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.receiving import receive_each
+from streamkeep_common.seams.sending import sender_at_once
 from streamkeep_common.seams.tls.accepting import RELAYED_DESCRIPTORS, ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.pending import PendingConnections
@@ -208,6 +209,7 @@ class _AuthenticatedStream:
         self.receive = stream.receive
         self.receive_each = partial(receive_each, stream)
         self.send = stream.send
+        self.send_at_once = sender_at_once(stream)
 
 
 def _attempted_mechanism(info: CallInfo) -> str:

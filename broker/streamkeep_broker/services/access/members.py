@@ -12,6 +12,8 @@ from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import Proceed, check_count, require
 from streamkeep_common.authorization.terms import GROUP, READ, TOPIC
 from streamkeep_common.seams import Pieces, ServerStream
+from streamkeep_common.seams.receiving import Handler, receive_each
+from streamkeep_common.seams.sending import sender_at_once
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, MemberRequest, MemberResponse, Subscription
 
 
@@ -69,6 +71,7 @@ class _CheckedSession:
         self, members: Members, caller: Caller, stream: ServerStream[MemberRequest, MemberResponse]
     ) -> None:
         self.info = stream.info
+        self.send_at_once = sender_at_once(stream)
         self.revocation: Refusal = None
         self._members = members
         self._caller = caller
@@ -81,8 +84,12 @@ class _CheckedSession:
 
     async def receive(self) -> MemberRequest | None:
         request = await self._stream.receive()
-        if request is None:
-            return None
+        return None if request is None else self._checked(request)
+
+    async def receive_each(self, handle: Handler[MemberRequest]) -> None:
+        await receive_each(self._stream, lambda request: handle(self._checked(request)))
+
+    def _checked(self, request: MemberRequest) -> MemberRequest:
         if request.join.queue.definition.share_group:  # The host checks that the queue has this definition.
             if not self.info.is_broker:
                 require(self._caller.refuse("only brokers may join a share group's queue"))

@@ -130,3 +130,14 @@ async def test_work_that_has_not_begun_is_dropped_by_a_cancellation(server):
     server.task.cancel()
     await asyncio.wait([server.task])
     assert work.cr_frame is None
+
+
+async def test_a_message_is_sent_at_once_unless_the_connection_is_full_or_gone(server):
+    assert server.stream.send_at_once(b"a")
+    server.stream.pause_writing()
+    assert not server.stream.send_at_once(b"b")
+    server.stream.resume_writing()
+    server.stream.finish(None)
+    assert not server.stream.send_at_once(b"c")
+    written = [each.args[0] for each in server.transport.write.call_args_list]
+    assert written[1:] == [frame(Kind.MESSAGE, b"a"), frame(Kind.END, b"\0")]
