@@ -66,7 +66,7 @@ class QueueConsumer(Generic[K, V]):
                     how long running handlers may continue after `stop` (default 25000).
     session_timeout_ms
                     a silent worker loses its jobs after this long (default: the broker's setting, 10000).
-    tracebacks      whether a dead letter has the end of its exception's traceback (default True).
+    tracebacks      whether a dead letter has its exception's traceback (default True).
     client_id       the name that operators see (default: the name of the program).
     interceptors    `JobInterceptor`s around each call of `run`'s handler, such as `otel.TracingWorker`.
 

@@ -118,6 +118,7 @@ class HandlerPool:
             busy = [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
             if busy and member.failure is None:
                 await asyncio.wait(busy, timeout=member.options.close_timeout_ms / 1_000)
+                member.warn_of_unfinished()
         finally:
             for each in waits:
                 each.cancel()

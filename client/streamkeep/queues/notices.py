@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -24,6 +25,7 @@ FAR_AHEAD_MS = 30_000
 """A timestamp that is further ahead was probably meant as a due time."""
 QUIET_S = 60.0
 """The pause between two warnings of one kind."""
+MAX_NAMED = 5
 SURVEY_S = 5.0
 """How long a worker's start waits for the facts about a new queue."""
 
@@ -113,6 +115,18 @@ class Notices:
                 "they are due now; give jobs that are due much later a topic of their own",
                 self._queue,
             )
+
+    def cut_short(self, jobs: Sequence[AnyJob], timeout_ms: int) -> None:
+        """Warn that a worker that is stopping has no more time for these running jobs."""
+        named = [f"offset {job.offset} of {job.topic}-{job.partition}" for job in jobs[:MAX_NAMED]]
+        _logger.warning(
+            "the worker of queue '%s' is stopping, and %s not finished within close_timeout_ms=%d, and will "
+            "run again: %s; raise that limit (--close-timeout in `streamctl queue work`) to your longest job",
+            self._queue,
+            "1 job has" if len(jobs) == 1 else f"{len(jobs)} jobs have",
+            timeout_ms,
+            ", ".join(named) + (" and others" if len(jobs) > MAX_NAMED else ""),
+        )
 
     def check_timestamps(self, raw: ConsumedBatch[bytes, bytes]) -> None:
         """Warn if jobs are about to run although their timestamps are far in the future."""

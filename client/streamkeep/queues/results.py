@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from streamkeep.queues.threads import HandlerThread, as_failure
+from streamkeep.queues.tracebacks import keep_frames
 
 _PLAIN = frozenset({type(None), bool, int, float, str, bytes})
 _CONTAINERS = (list, tuple, set, frozenset, dict, deque, KeysView, ValuesView, ItemsView)
@@ -42,7 +43,7 @@ async def complete(result: Any, thread: HandlerThread) -> None:
                 continue
             seen[id(each)] = each
             if isinstance(each, _CONTAINERS):
-                pending += reversed([*each, *each.values()] if isinstance(each, dict) else list(each))
+                pending += reversed(_contents(each))
             elif failures and inspect.iscoroutine(each):
                 each.close()
             else:
@@ -56,6 +57,30 @@ async def complete(result: Any, thread: HandlerThread) -> None:
                 each.cancel()
     if failures:
         raise failures[0]
+
+
+def _contents(container: Any) -> list[Any]:
+    return [*container, *container.values()] if isinstance(container, dict) else list(container)
+
+
+def find_unrun(result: object) -> UnusableResult | None:
+    """Return the error with which `complete` will refuse work in this result that has not run, if any."""
+    pending, seen = [result], {}
+    while pending:
+        each = pending.pop()
+        if isinstance(each, _NEVER_RUN):
+            return _not_run(type(each))
+        if isinstance(each, _CONTAINERS) and id(each) not in seen:
+            seen[id(each)] = each
+            pending += reversed(_contents(each))
+    return None
+
+
+def _not_run(kind: type) -> UnusableResult:
+    return UnusableResult(
+        f"the handler returned a {kind.__name__}, whose work has not run, so the job was not processed; "
+        "do the work before returning, and use no `yield`"
+    )
 
 
 async def _wait_for(work: Any, thread: HandlerThread) -> object:
@@ -82,10 +107,7 @@ async def _wait_for(work: Any, thread: HandlerThread) -> object:
 def _refuse_unfinished(result: object) -> None:
     kind = type(result)
     if isinstance(result, _NEVER_RUN) or kind.__module__ == "multiprocessing.pool":
-        raise UnusableResult(
-            f"the handler returned a {kind.__name__}, whose work has not run, so the job was not processed; "
-            "do the work before returning, and use no `yield`"
-        )
+        raise _not_run(kind)
     if _has(result, "is_alive", "join") or _has(result, "wait"):
         raise UnusableResult(
             f"the handler returned a {kind.__name__}, and the worker cannot tell whether its work succeeds; "
@@ -110,7 +132,8 @@ def deciding_error(error: BaseException) -> BaseException:
         of_pools = error.subgroup(_is_pool_failure)
         if of_pools is None and len(error.exceptions) > 1:
             break
-        error = (of_pools or error).exceptions[0]
+        group, error = error, (of_pools or error).exceptions[0]
+        keep_frames(error, group)
     return error
 
 

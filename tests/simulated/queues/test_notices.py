@@ -113,3 +113,23 @@ def test_a_running_worker_warns_when_later_jobs_have_filled_the_queue(said, monk
 
     monkeypatch.setattr(dispatcher, "Limits", partial(dispatcher.Limits, ranges=50))
     on_cluster(story)
+
+
+@pytest.mark.parametrize(("job_s", "is_warned"), [(1, False), (60, True)])
+def test_a_worker_warns_of_the_jobs_that_its_close_timeout_ends(caplog, job_s, is_warned):
+    async def story(world):
+        started = []
+
+        async def handler(job):
+            started.append(job)
+            if job.offset:  # A job that has its outcome does not run again.
+                await job.ack()
+            await asyncio.sleep(job_s)
+
+        await world.send([b"slow", b"acknowledged"])
+        async with world.working(handler, concurrency=2, close_timeout_ms=5_000):
+            await world.until(lambda: len(started) == 2)
+
+    on_cluster(story)
+    warning = "1 job has not finished within close_timeout_ms=5000, and will run again: offset 0 of t-0;"
+    assert (warning in caplog.text, "close_timeout_ms" in caplog.text) == (is_warned, is_warned)

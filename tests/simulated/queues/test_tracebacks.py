@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from streamkeep import Retry
+from streamkeep import Reject, Retry
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD
 from tests.simulated.queues.world import on_cluster
 
@@ -96,3 +96,22 @@ def test_a_retry_without_a_reason_has_the_message_of_its_cause():
         assert dict((await world.read("q.dead"))[0].headers)["error.message"] == b"OSError: no route"
 
     on_cluster(story)
+
+
+def test_the_log_has_the_message_of_a_caught_error_and_the_letter_does_not(caplog):
+    secret = "key-" + "4111"
+
+    async def story(world):
+        async def handler(job):
+            try:
+                charge(0, secret)
+            except KeyError:
+                raise Reject("declined")  # noqa: B904
+
+        await world.send([b"job"])
+        async with world.working(handler):
+            await world.described(lambda info: info.dead)
+        assert not any(secret.encode() in value for _, value in (await world.read("q.dead"))[0].headers)
+
+    on_cluster(story)
+    assert secret in caplog.text

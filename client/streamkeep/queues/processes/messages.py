@@ -19,7 +19,7 @@ from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
 from streamkeep.queues.letters import error_message
 from streamkeep.queues.results import UnusableResult, deciding_error
-from streamkeep.queues.tracebacks import set_traceback, traceback_of
+from streamkeep.queues.tracebacks import follows_another, set_traceback, traceback_of
 from streamkeep_common.errors import LeaseLostError
 from streamkeep_common.limits import KIB, MIB
 
@@ -83,7 +83,8 @@ class Report(NamedTuple):
         outcome = deciding_error(outcome)
         kind = next((each.__name__ for each in _KNOWN if isinstance(outcome, each)), "")
         after_ms = outcome.after_ms if isinstance(outcome, Retry | Postpone) else None
-        trace = "" if kind else "".join(traceback.format_exception(outcome))[-_MAX_TEXT:]
+        is_plain = kind and not follows_another(outcome)
+        trace = "" if is_plain else _ends("".join(traceback.format_exception(outcome)))
         message = error_message(outcome)[:_MAX_TEXT]
         letter_trace = "" if isinstance(outcome, Postpone) else traceback_of(outcome)
         return cls(kind, type(outcome).__name__, message, after_ms and int(after_ms), trace, letter_trace)
@@ -109,3 +110,9 @@ class Report(NamedTuple):
 
     def verdict(self) -> Verdict:
         return self.error() if self.type_name else self.kind  # type: ignore[return-value]
+
+
+def _ends(text: str) -> str:
+    """Cut the middle out of a long traceback, whose start has the errors that the handler caught."""
+    half = _MAX_TEXT // 2 - len("\n...\n")
+    return text if len(text) <= _MAX_TEXT else f"{text[:half]}\n...\n{text[-half:]}"
