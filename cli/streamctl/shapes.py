@@ -334,6 +334,7 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
             "deliveries": "number?",
             "error": "text?",
             "traceback": "text?",
+            "task": "text?",
         }
     ],
     **{f"queue {verb}": {"queue": "text"} for verb in ("create", "alter", "pause", "resume", "delete")},

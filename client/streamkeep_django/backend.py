@@ -16,9 +16,10 @@ from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
+from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Producer, QueueConsumer
 from streamkeep.security import Credentials, Tls
-from streamkeep_django.calls import Call
+from streamkeep_django.signals import announce
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
@@ -64,7 +65,7 @@ class TaskBackend(BaseTaskBackend):
         result = self.result(task, Call(uuid.uuid4().hex, task.module_path, list(args), dict(kwargs)))
         value = Call(result.id, task.module_path, result.args, result.kwargs).encode()
         self._producer().send_and_wait(self.topic(task.queue_name), value, due=_aware(task.run_after))
-        task_enqueued.send(type(self), task_result=result)
+        announce(task_enqueued, type(self), result)
         return result
 
     def result(self, task: Task, call: Call) -> TaskResult:

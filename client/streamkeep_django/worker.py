@@ -10,14 +10,13 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from functools import cached_property, partial
+from functools import cached_property, partial, wraps
 from importlib import import_module
 from inspect import iscoroutinefunction
 from traceback import format_exception
 from typing import Any
 
 import django
-from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.conf import settings
 from django.core.cache import caches
@@ -28,12 +27,17 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Job, Postpone, Reject, Retry
+from streamkeep.queues.results import find_unrun
+from streamkeep_common.client_log import get_logger
 from streamkeep_django.backend import TaskBackend
-from streamkeep_django.calls import Call
+from streamkeep_django.signals import announce
 
 POLL_S = 0.05
 """How often a running coroutine's job is checked."""
+
+_logger = get_logger("streamkeep.django")
 
 
 def load_modules() -> None:
@@ -65,8 +69,11 @@ def like_a_request(_job: Job) -> Iterator[None]:
     try:
         yield
     finally:
-        close_old_connections()
-        caches.close_all()
+        for close in (close_old_connections, caches.close_all):
+            try:
+                close()
+            except Exception:  # Raising it would make a task that has succeeded run again.
+                _logger.exception("closing connections after a task failed")
 
 
 @dataclass(frozen=True)
@@ -86,16 +93,15 @@ class TaskHandler:
         result = self._started(backend, job)
         task, sender = result.task, type(backend)
         context = [TaskContext(task_result=result)] if task.takes_context else []
-        call = partial(task.func, *context, *result.args, **result.kwargs)
         task_started.send(sender, task_result=result)
         try:
-            value = async_to_sync(_until_lost)(job, call) if iscoroutinefunction(task.func) else call()
+            value = _cancellable(task, job).call(*context, *result.args, **result.kwargs)
         except BaseException as error:
+            announce(task_finished, sender, _failed(result, error))
             error.add_note(f"in the task {task.module_path} with the id {result.id[:100]}")
-            task_finished.send(sender, task_result=_failed(result, error))
             raise
-        task_finished.send(sender, task_result=_succeeded(result, value))
-        return value  # The worker fails a task that returns work which has not run, such as a generator.
+        _announce_return(sender, result, value)
+        return value
 
     def _started(self, backend: TaskBackend, job: Job) -> TaskResult:
         try:
@@ -119,6 +125,29 @@ class TaskHandler:
             # Django counts attempts by these, but a job does not record its earlier workers.
             worker_ids=["unknown"] * (job.delivery_count - 1) + [f"{socket.gethostname()}:{os.getpid()}"],
         )
+
+
+def _announce_return(sender: type, result: TaskResult, value: object) -> None:
+    """Report a task as successful, unless the worker will fail it for returning work that has not run."""
+    try:
+        if (unrun := find_unrun(value)) is not None:
+            raise TypeError(str(unrun))
+    except TypeError as error:  # Django's log shows the exception that is being handled.
+        announce(task_finished, sender, _failed(result, error))
+    else:
+        announce(task_finished, sender, _succeeded(result, value))
+
+
+def _cancellable(task: Task, job: Job) -> Task:
+    """Return a task whose coroutine, if it has one, is cancelled when the job is lost."""
+    if not iscoroutinefunction(task.func):
+        return task
+
+    @wraps(task.func)
+    async def watched(*args: object, **kwargs: object) -> object:
+        return await _until_lost(job, partial(task.func, *args, **kwargs))
+
+    return replace(task, func=watched)
 
 
 async def _until_lost(job: Job, call: Callable[[], Awaitable[object]]) -> object:

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
+from streamkeep._topics.task_calls import Call
 from streamkeep.admin.queues import dead_letter_topic
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError, UnknownTopicError
+from streamkeep_common.limits import MIB
 from streamkeep_common.queues import is_letter_of
 from streamkeep_common.settings.topic import retained_for
 
@@ -28,6 +30,8 @@ T = TypeVar("T")
 
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 TOTALS = ("acknowledged", "discarded")
+MAX_CALL_BYTES = MIB
+MAX_TASK_CHARACTERS = 200
 OLD_LEASE_MS = 60_000
 RETENTION_WARNING = 0.5
 """Warn when the oldest job's age reaches this fraction of the topic's retention time."""
@@ -57,6 +61,8 @@ class DeadLetter(NamedTuple):
     deliveries: int | None
     error: str | None
     traceback: str | None = None
+    task: str | None = None
+    """The Django task that the record calls, if any."""
 
 
 async def list_queues(cluster: Cluster) -> list[QueueInfo]:
@@ -133,7 +139,17 @@ def dead_letter_of(record: Record[bytes, bytes]) -> DeadLetter:
         int(deliveries) if is_number else None,
         error or None,
         facts.get("traceback"),
+        _task_of(record.value),
     )
+
+
+def _task_of(value: bytes | None) -> str | None:
+    if value is None or len(value) > MAX_CALL_BYTES:
+        return None
+    try:
+        return Call.decode(value).task[:MAX_TASK_CHARACTERS]
+    except ValueError:
+        return None
 
 
 # --- data and tables ---
@@ -227,7 +243,10 @@ def jobs_table(view: QueueView) -> Table:
 
 
 def letters_table(letters: Sequence[DeadLetter]) -> Table:
-    return Table(("OFFSET", "ORIGIN", "CAUSE", "DELIVERIES", "ERROR"), [each[:5] for each in letters])
+    columns = ("OFFSET", "ORIGIN", "CAUSE", "DELIVERIES")
+    if any(each.task for each in letters):
+        return Table((*columns, "TASK", "ERROR"), [(*each[:4], each.task, each.error) for each in letters])
+    return Table((*columns, "ERROR"), [each[:5] for each in letters])
 
 
 def _worker_fields(member: QueueMemberInfo) -> dict[str, Cell]:

@@ -189,3 +189,67 @@ for attempt in (*lacking, lambda: echo.enqueue({1}), late.enqueue):
 )
 def test_a_worker_with_wrong_settings_says_which(project, flags, settings, words):
     assert words in project.work(*flags, status=1, **settings)
+
+
+HANDLE = """
+from unittest import mock
+from streamkeep_django.worker import TaskHandler
+value = b'{"id": "1", "task": "task_project.tasks.%s", "args": %s, "kwargs": {}}'
+def handle(name, args=b"[]"):
+    job = mock.Mock(value=value % (name, args), timestamp_ms=0, delivery_count=1, is_lost=False)
+    try:
+        print("returned", TaskHandler()(job))
+    except Exception as error:
+        print("raised", repr(error))
+"""
+
+
+@pytest.mark.parametrize("receiver", ["fail", "fail_later", "functools.partial(fail)"])
+def test_a_receiver_that_fails_is_logged_and_changes_nothing_that_has_happened(project, receiver):
+    program = f"""{HANDLE}
+import functools
+def fail(**_): raise ConnectionError("the store is down")
+async def fail_later(**_): fail()
+for each in (signals.task_enqueued, signals.task_finished):
+    each.connect({receiver}, weak=False)
+echo.enqueue()
+handle(b"echo")
+with mock.patch("django.core.cache.caches.close_all", fail):
+    from streamkeep_django.worker import like_a_request
+    with like_a_request(None):
+        handle(b"refuse")
+"""
+    said = project.run(program)
+    assert said.startswith("returned [(), {}]\nraised Reject('no')\n")
+    assert said.count("receiver failed") == 3 and "the store is down" in said
+
+
+def test_a_task_is_run_through_the_call_of_its_class(project):
+    program = f"""{HANDLE}
+import task_project.tasks as tasks
+tasks.echo, tasks.echo_later = NotedTask(func=echo.func), NotedTask(func=echo_later.func)
+del echo, echo_later
+handle(b"echo")
+handle(b"echo_later", b"[7]")
+"""
+    assert project.run(program) == "returned [(), {}]\nreturned 7\n"
+    assert project.take_events("call") == [["call", "echo"], ["call", "echo_later"]]
+
+
+def test_django_hears_of_failures_as_from_its_own_backend(project):
+    program = f"""{HANDLE}
+def show(task_result, **_): print("last line", task_result.errors[0].traceback.splitlines()[-1])
+signals.task_finished.connect(show)
+handle(b"refuse")
+handle(b"return_function")
+"""
+    refused, returned = (each for each in project.run(program).splitlines() if each.startswith("last line"))
+    assert refused.endswith("Reject: no") and "TypeError" in returned
+
+
+def test_the_list_of_dead_letters_names_their_tasks(project):
+    project.run("refuse.enqueue()")
+    project.work()
+    command = [Path(sys.executable).with_name("streamctl"), "queue", "dead", f"{project.prefix}default"]
+    shown = subprocess.check_output([*command, "--bootstrap", project.cluster.bootstrap], text=True)
+    assert "task_project.tasks.refuse" in shown

@@ -4,7 +4,7 @@ import asyncio
 import json
 from pathlib import Path
 
-from django.tasks import signals, task
+from django.tasks import Task, signals, task
 from django.utils import timezone
 
 from streamkeep.blocking import Reject, Retry
@@ -66,3 +66,14 @@ async def hang():
 @task(queue_name="mail")
 def note_time(due_s):
     note("time", timezone.now().timestamp() - due_s)
+
+
+@task
+def return_function():
+    return [note]
+
+
+class NotedTask(Task):
+    def call(self, *args, **kwargs):
+        note("call", self.name)
+        return super().call(*args, **kwargs)

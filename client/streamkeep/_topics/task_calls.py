@@ -1,4 +1,4 @@
-"""The form in which a call of a task travels as a job's value. This module performs no I/O."""
+"""The form in which a call of a Django task travels as a job's value. This module performs no I/O."""
 
 from __future__ import annotations
 
