@@ -13,6 +13,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from streamkeep_common.frozen_clocks import real_time
+
 LIFETIME: Final = timedelta(days=3_650)
 LOOPBACK: Final = (x509.DNSName("localhost"), x509.IPAddress(ip_address("127.0.0.1")))
 
@@ -90,7 +92,7 @@ def _named(common_name: str) -> x509.Name:
 def _draft(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, lifetime: timedelta
 ) -> x509.CertificateBuilder:
-    now = datetime.now(UTC)
+    now = datetime.fromtimestamp(real_time(), UTC)  # OpenSSL ignores a test's frozen clock.
     return (
         x509.CertificateBuilder()
         .subject_name(subject)

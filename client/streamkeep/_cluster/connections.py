@@ -7,10 +7,12 @@ others.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 from enum import Enum, auto
 
 from streamkeep_common.errors import ClosedError
+from streamkeep_common.frozen_clocks import keep_ticking
 from streamkeep_common.seams.network import Channel, Network
 
 
@@ -42,6 +44,8 @@ class OwnLoop:
             if self._check_first_use is not None:
                 self._check_first_use()
             self._loop = running
+            if "freezegun" in sys.modules:  # It would stop the timers of the program's loop.
+                keep_ticking(running)
         elif self._loop is not running:
             raise RuntimeError(
                 f"this {self.owner} belongs to another event loop, which may have ended or be in the process "

@@ -12,6 +12,7 @@ from typing import Any
 from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.times import duration_text
+from streamkeep_common.frozen_clocks import keep_ticking
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.tasks import AutoResetEvent, start_task
@@ -40,7 +41,7 @@ class _LoopTime:
         self._paused_s: float | None = None
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
-        loop = asyncio.new_event_loop()
+        loop = keep_ticking(asyncio.new_event_loop())
         if isinstance(loop, asyncio.BaseEventLoop):  # The timers of uvloop do not ask `time`.
             real_s = loop.time
             loop.time = lambda: real_s() - self._skipped_s  # type: ignore[method-assign]

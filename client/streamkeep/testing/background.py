@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
 from streamkeep.blocking.loop_call import call_on
+from streamkeep_common.frozen_clocks import keep_ticking
 from streamkeep_common.platforms import require_real_threads
 from streamkeep_common.tasks import cancel_and_wait
 
@@ -49,7 +50,7 @@ class Background:
         """Create the loop and start its thread."""
         assert self._loop is None, "the loop is already running"
         require_real_threads("A test cluster")
-        self._loop = self._make_loop()
+        self._loop = keep_ticking(self._make_loop())
         self._thread = threading.Thread(target=self._loop.run_forever, name=THREAD_NAME, daemon=True)
         self._thread.start()
 

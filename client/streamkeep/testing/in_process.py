@@ -12,13 +12,13 @@ from functools import partial
 from typing import Any, Final
 
 from streamkeep.security import Tls
+from streamkeep.testing.clock import TickingClock
 from streamkeep.testing.failures import ClusterError
 from streamkeep.testing.life import Life
 from streamkeep_broker.broker import Broker
 from streamkeep_common.seams.buckets.opening import open_bucket
 from streamkeep_common.seams.memory.addresses import DOMAIN
 from streamkeep_common.seams.memory.disk import MemoryDisk
-from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.server.process import Component, OnFailure
 from streamkeep_common.settings import BrokerSettings, CoordinatorSettings
@@ -144,7 +144,7 @@ class _Server:
     def __init__(self, name: str, make: Make) -> None:
         self._name = name
         self._make = make
-        self._disk = MemoryDisk(RealClock(), random.Random())  # noqa: S311 - no secrets here
+        self._disk = MemoryDisk(TickingClock(), random.Random())  # noqa: S311 - no secrets here
         self._life: Life | None = None
         self._component: Component | None = None
 
@@ -233,7 +233,7 @@ def _broker(number: int, address: str, bootstrap: str, settings: Mapping[str, st
 
 def _surroundings(life: Life, disk: MemoryDisk, on_failure: OnFailure) -> dict[str, Any]:
     return {
-        "clock": RealClock(),
+        "clock": TickingClock(),
         "rng": random.Random(),  # noqa: S311 - for ids and jitter, not for secrets
         "disk": disk,
         "network": life.network,

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 
+from streamkeep_common.frozen_clocks import real_monotonic
+
 
 class RealClock:
     """The system clock.
 
-    `monotonic` is also the time source of asyncio's loop, so deadlines and timers agree.
+    A test that freezes the time stops only `now_ms`.
     """
 
-    monotonic = staticmethod(time.monotonic)  # noqa: TID251 - unwrapped, as it is called per record
+    monotonic = staticmethod(real_monotonic)  # It is unwrapped, as it is called per record.
 
     def now_ms(self) -> int:
         return time.time_ns() // 1_000_000

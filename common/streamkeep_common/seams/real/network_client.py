@@ -18,6 +18,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from streamkeep_common.frozen_clocks import frozen_behind_s
 from streamkeep_common.seams.failures import NO_LOOKUP, NOT_CONNECTED
 from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize
@@ -83,6 +84,7 @@ class _Link:
         if callable_ is None:
             callable_ = self._unary[method.path] = self._channel.unary_unary(method.path)
         self._unary_calls += 1
+        timeout_s += frozen_behind_s()  # grpcio adds it to `time.time()`, and compares with the real time.
         try:
             data = await callable_(serialize(request), timeout=timeout_s, metadata=to_pairs(method.headers))
             return parse(method.response_type, data, Status.INTERNAL)

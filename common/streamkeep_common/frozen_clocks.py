@@ -1,0 +1,39 @@
+"""Keeps timers and deadlines running while a program's test freezes the clock, as freezegun does."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from importlib.machinery import BuiltinImporter
+from importlib.util import module_from_spec
+from types import ModuleType
+from typing import TypeVar
+
+Loop = TypeVar("Loop", bound=asyncio.AbstractEventLoop)
+
+
+def _own_time_module() -> ModuleType:
+    """Return a second instance of the module `time`, which no patch reaches, even an earlier one."""
+    spec = BuiltinImporter.find_spec("time")
+    assert spec is not None, "every interpreter has this module built in"
+    BuiltinImporter.exec_module(module := module_from_spec(spec))
+    return module
+
+
+_TIME = _own_time_module()
+real_monotonic: Callable[[], float] = _TIME.monotonic
+real_time: Callable[[], float] = _TIME.time
+
+
+def frozen_behind_s() -> float:
+    """Return how far the time that libraries see is behind the real one."""
+    return real_time() - time.time()  # noqa: TID251 - it measures the patch
+
+
+def keep_ticking(loop: Loop) -> Loop:
+    """Make one of asyncio's own loops follow the real clock from now on. Its timers keep their delays."""
+    if type(loop).__module__.startswith("asyncio.") and "time" not in vars(loop):
+        ahead_s = loop.time() - real_monotonic()
+        vars(loop)["time"] = real_monotonic if abs(ahead_s) < 1 else lambda: real_monotonic() + ahead_s
+    return loop
