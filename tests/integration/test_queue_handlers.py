@@ -10,6 +10,7 @@ import threading
 import time
 from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager
+from datetime import timedelta
 from functools import partial
 from itertools import count
 from multiprocessing.pool import ThreadPool
@@ -394,6 +395,24 @@ def test_a_command_gets_the_key_and_headers_and_can_reject_its_job(stage):
     said = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=True).stdout
     assert said.splitlines() == ['ann YW5u [["a", "1"]]', "unset AA== []"]
     assert stage.letters() == {"65": "Reject"}
+
+
+def test_a_worker_of_commands_runs_only_what_is_due_until_it_is_idle(stage):
+    stage.send([b"later", b"now"], due=[timedelta(hours=1), None])
+    command = [*work_command(stage), "--until-idle", "--", "cat"]
+    assert subprocess.run(command, capture_output=True, timeout=TIMEOUT_S, check=True).stdout == b"now"
+    both = subprocess.run([*command[:-2], "--until-empty", "--", "cat"], capture_output=True, check=False)
+    assert both.returncode == 2 and b"either" in both.stderr
+
+
+def test_a_command_that_outlasts_the_close_timeout_is_ended_with_a_warning(stage):
+    stage.send([b"slow"])
+    command = [*work_command(stage), "--close-timeout", "50ms", "--", "sh", "-c", "echo begun; sleep 600"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as worker:
+        worker.stdout.readline()
+        worker.terminate()
+        said = worker.communicate(timeout=TIMEOUT_S)[1]
+    assert "close_timeout_ms=50, and will run again" in " ".join(said.split()) and worker.returncode == 0
 
 
 # --- interceptors ---

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.groups.queues.demand import count_active, count_later
 from streamkeep_broker.groups.queues.describe import describe_queue
+from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.queues import Queues
 from streamkeep_broker.groups.queues.state import QueueState
 from streamkeep_common import methods
@@ -16,6 +18,7 @@ from streamkeep_proto.v1.queues_pb2 import (
     AlterQueueResponse,
     DescribeQueueRequest,
     DescribeQueueResponse,
+    QueueInfo,
     RestoreQueue,
 )
 
@@ -58,10 +61,20 @@ class QueuesService:
     async def describe_queue(self, request: DescribeQueueRequest, _call: CallInfo) -> DescribeQueueResponse:
         try:
             async with self._host.confirmed(request.queue) as shard:
-                queue = shard.queues.find(request.queue)
-                return DescribeQueueResponse(queue=describe_queue(queue, self._host.clock.now_ms()))
+                queue, now_ms = shard.queues.find(request.queue), self._host.clock.now_ms()
+                info = describe_queue(queue, now_ms)
+                _add_progress(info, queue, now_ms)
+                return DescribeQueueResponse(queue=info)
         except StreamkeepError as error:
             return DescribeQueueResponse(error=to_proto(error))
+
+
+def _add_progress(info: QueueInfo, queue: HostedQueue, now_ms: int) -> None:
+    """Add what a worker needs to tell that no job is due."""
+    if (active := count_active(queue, info, count_later(queue, now_ms))) is not None:
+        info.active = active
+    for each in info.partitions:
+        each.read_offset = queue.cursor(each.partition).offset
 
 
 def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:

@@ -147,7 +147,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         concurrency: int = 1,
         processes: int | None = None,
         max_jobs_per_process: int | None = None,
-        until: Literal["empty"] | None = None,
+        until: Literal["empty", "idle"] | None = None,
         initializer: Initializer | None = None,
         around: Around[Job[K, V]] | None = None,
     ) -> None:
@@ -155,8 +155,7 @@ class QueueConsumer(Handle, Generic[K, V]):
 
         A job is acknowledged when its handler returns, and retried with backoff if it raises. In the main
         thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. A second
-        signal has its usual effect. A run with `until="empty"` that a signal cuts short raises
-        StoppedError.
+        signal has its usual effect. A run with `until` that a signal cuts short raises StoppedError.
 
         A running thread cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
         worker's lease on the job ends, if the handler exceeds `max_processing_ms`, or if it is still running

@@ -7,16 +7,18 @@ import random
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import fields
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
 from streamkeep._cluster.client import Client, client_for
 from streamkeep._program.stop_signals import StopCause
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.admin.queues import is_empty
+from streamkeep.admin.queues import describe_queue, is_empty, offsets_of
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.queues.handlers import HandlerPool, check_handler
 from streamkeep.queues.hooks import Around, Initializer
+from streamkeep.queues.idleness import QUIET_S, Idleness
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import Job, Jobs
 from streamkeep.queues.member import QueueMember
@@ -111,7 +113,7 @@ class QueueConsumer(Generic[K, V]):
         self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
-        self._has_run, self._stop_cause = False, StopCause()
+        self._has_run, self._stop_cause, self._idleness = False, StopCause(), Idleness()
 
     async def __aenter__(self) -> Self:
         try:
@@ -148,7 +150,7 @@ class QueueConsumer(Generic[K, V]):
         concurrency: int = 1,
         processes: int | None = None,
         max_jobs_per_process: int | None = None,
-        until: Literal["empty"] | None = None,
+        until: Literal["empty", "idle"] | None = None,
         initializer: Initializer | None = None,
         around: Around[Job[K, V]] | None = None,
     ) -> None:
@@ -164,7 +166,8 @@ class QueueConsumer(Generic[K, V]):
                         TypeError if the children cannot import the handler or the serializers.
         max_jobs_per_process
                         replace a child after this many jobs, for handlers that leak memory.
-        until           with "empty", return once no job of the queue is unread, running or waiting. Raises
+        until           with "empty", return once no job of the queue is unread, running or waiting. With
+                        "idle", do not wait for jobs that are due later, including retries. Raises
                         StoppedError if SIGTERM or Ctrl-C has led to `stop` before that.
         initializer     a function without arguments that prepares each child process, before it imports the
                         handler, or else each thread. For a coroutine function it is called once, on the event
@@ -198,14 +201,16 @@ class QueueConsumer(Generic[K, V]):
             self._has_run = True
             async with self._children(handler, options) as children:
                 pool = HandlerPool(member, handler, children, self._interceptors, options)
-                await pool.run(self._is_empty if options.until else None)
+                await pool.run(partial(self._is_done, options.until) if options.until else None)
         if pool.failure is not None:
             await self.close()
             raise pool.failure
         await member.flush(FLUSH_S)
         member.raise_failure()
         if not pool.is_finished and was_signalled():
-            raise StoppedError(f"a signal stopped the worker before queue '{member.queue}' was empty")
+            raise StoppedError(
+                f"a signal stopped the worker before queue '{member.queue}' was {options.until}"
+            )
 
     def _children(
         self, handler: Handler, options: RunOptions
@@ -217,17 +222,35 @@ class QueueConsumer(Generic[K, V]):
         program = child.Program(handler, options.around, *self._serializers)
         return parent.children(self._member, program, options)
 
-    async def _is_empty(self) -> bool:
+    async def _is_done(self, until: str) -> bool:
         try:
             async with ClusterAdmin(self._client) as admin:
                 count = len((await admin.describe_topic(self._topic)).partitions)
             partitions = [TopicPartition(self._topic, number) for number in range(count)]
+            if until == "idle":
+                return await self._is_idle(partitions)
             return await is_empty(self._client, self._member.queue, partitions)
         except StreamkeepError as error:
             if not error.retriable:
                 raise
-            self._member.log("cannot tell whether queue '%s' is empty: %s", self._member.queue, error.message)
+            self._member.log(
+                "cannot tell whether queue '%s' is %s: %s", self._member.queue, until, error.message
+            )
             return False
+
+    async def _is_idle(self, partitions: list[TopicPartition]) -> bool:
+        client, queue = self._client, self._member.queue
+        info = await describe_queue(client, queue)
+        ends = await offsets_of(client, partitions, "latest", "read_uncommitted")
+        if not self._idleness.observe(info, [each.offset for each in ends], client.clock.monotonic()):
+            return not info.waiting and await is_empty(client, queue, partitions)
+        if self._idleness.is_presumed:
+            message = (
+                "the broker of queue '%s' has handed out no job for %g s, but is too old to report due jobs, "
+                "so the worker cannot confirm that all %d waiting jobs are due later; upgrade the brokers"
+            )
+            self._member.log(message, queue, QUIET_S, info.waiting)
+        return True
 
     def metrics(self) -> QueueMetrics:
         """Return a snapshot of this worker's counters."""

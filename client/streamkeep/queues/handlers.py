@@ -78,7 +78,7 @@ class HandlerPool:
         options: RunOptions,
     ) -> None:
         self.is_finished = False
-        """Whether the run has ended because the queue is empty."""
+        """Whether the run has ended because nothing is left to do."""
         self.failure: BaseException | None = None
         """Why the pool cannot work any more."""
         self._member = member
@@ -95,10 +95,10 @@ class HandlerPool:
         self._unusable_count = 0
         self._yielded_s = 0.0
 
-    async def run(self, is_empty: Callable[[], Awaitable[bool]] | None = None) -> None:
+    async def run(self, is_done: Callable[[], Awaitable[bool]] | None = None) -> None:
         """Handle jobs until the member stops, and then give the running handlers time to finish.
 
-        With `is_empty`, also return once the worker is idle and that function confirms it for the queue.
+        With `is_done`, also return once the worker is idle and that function confirms it for the queue.
         """
         member = self._member
         waits: list[asyncio.Task[Any]] = []
@@ -112,7 +112,7 @@ class HandlerPool:
             member.ask_for(len(self._slots), prefetches=True)
             for slot in self._slots:
                 self._start(slot)
-            waits += [start_task(member.stopped.wait()), start_task(self._watch(is_empty))]
+            waits += [start_task(member.stopped.wait()), start_task(self._watch(is_done))]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             overdue_s = member.client.clock.monotonic() - CANCEL_TIMEOUT_S
             busy = [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
@@ -188,7 +188,7 @@ class HandlerPool:
 
     # --- watching ---
 
-    async def _watch(self, is_empty: Callable[[], Awaitable[bool]] | None) -> None:
+    async def _watch(self, is_done: Callable[[], Awaitable[bool]] | None) -> None:
         """Return once the pool has given up, or there is nothing left to do."""
         clock, writable_s = self._member.client.clock, self._member.client.clock.monotonic()
         while self.failure is None:
@@ -202,7 +202,7 @@ class HandlerPool:
                 refusals[0].add_note("The worker stopped because it cannot write its dead letters.")
                 self._give_up(refusals[0])
             try:
-                if is_empty is not None and self._is_idle and await is_empty() and self._is_idle:
+                if is_done is not None and self._is_idle and await is_done() and self._is_idle:
                     self.is_finished = True
                     return
             except Exception as error:

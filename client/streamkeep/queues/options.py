@@ -61,7 +61,7 @@ class RunOptions:
     concurrency: int
     processes: int | None
     max_jobs_per_process: int | None
-    until: Literal["empty"] | None
+    until: Literal["empty", "idle"] | None
     initializer: Callable[[], object] | None
     around: Callable[[Any], Any] | None
 
@@ -72,8 +72,8 @@ class RunOptions:
             check_function(self.around, "around", advice="pass a function that returns a context manager")
             _check_takes_job(self.around)
         check_number("concurrency", self.concurrency, 1, MAX_CONCURRENCY)
-        if self.until not in (None, "empty"):
-            raise ValueError(f"until must be 'empty' or None, not {self.until!r}")
+        if self.until not in (None, "empty", "idle"):
+            raise ValueError(f"until must be 'empty', 'idle' or None, not {self.until!r}")
         if self.processes is not None:
             check_number("processes", self.processes, 1, MAX_PROCESSES)
             if self.concurrency != 1:

@@ -660,6 +660,7 @@ class QueueInfo(_message.Message):
     OUTCOMES_FIELD_NUMBER: _builtins.int
     DEAD_LETTERED_FIELD_NUMBER: _builtins.int
     IS_NEAR_LIMIT_FIELD_NUMBER: _builtins.int
+    ACTIVE_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -702,6 +703,10 @@ class QueueInfo(_message.Message):
     """The number of records that a share group has finished with a dead letter."""
     is_near_limit: _builtins.bool
     """The queue is at least half-way to `is_at_limit`. Hosts of 0.5.0 and earlier leave this unset."""
+    active: _builtins.int
+    """The number of records that are leased, due or unread, as in the metric `streamkeep_queue_active_jobs`. It is
+    absent instead of 0 while the host may not know every record, and from hosts of 0.5.0 and earlier.
+    """
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created, or last redefined."""
@@ -761,17 +766,22 @@ class QueueInfo(_message.Message):
         outcomes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         dead_lettered: _builtins.int = ...,
         is_near_limit: _builtins.bool = ...,
+        active: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "active", b"active", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
+    _WhichOneofReturnType__active: _TypeAlias = _typing.Literal["active"]  # noqa: Y015
+    _WhichOneofArgType__active: _TypeAlias = _typing.Literal["_active", b"_active"]  # noqa: Y015
     _WhichOneofReturnType__discarded: _TypeAlias = _typing.Literal["discarded"]  # noqa: Y015
     _WhichOneofArgType__discarded: _TypeAlias = _typing.Literal["_discarded", b"_discarded"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__acknowledged) -> _WhichOneofReturnType__acknowledged | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__active) -> _WhichOneofReturnType__active | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__discarded) -> _WhichOneofReturnType__discarded | None: ...
 
@@ -786,26 +796,35 @@ class QueuePartitionInfo(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     START_OFFSET_FIELD_NUMBER: _builtins.int
     LAG_FIELD_NUMBER: _builtins.int
+    READ_OFFSET_FIELD_NUMBER: _builtins.int
     partition: _builtins.int
     """The partition number, from 0."""
     start_offset: _builtins.int
     """The lowest unfinished offset."""
     lag: _builtins.int
     """The number of unfinished records: backlog, leased, waiting and blocked. Absent while the end is unknown."""
+    read_offset: _builtins.int
+    """The offset of the first record that the queue has not read. Absent from hosts of 0.5.0 and earlier."""
     def __init__(
         self,
         *,
         partition: _builtins.int = ...,
         start_offset: _builtins.int = ...,
         lag: _builtins.int | None = ...,
+        read_offset: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "lag", b"lag"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "_read_offset", b"_read_offset", "lag", b"lag", "read_offset", b"read_offset"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "lag", b"lag", "partition", b"partition", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "_read_offset", b"_read_offset", "lag", b"lag", "partition", b"partition", "read_offset", b"read_offset", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
     _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015
+    _WhichOneofReturnType__read_offset: _TypeAlias = _typing.Literal["read_offset"]  # noqa: Y015
+    _WhichOneofArgType__read_offset: _TypeAlias = _typing.Literal["_read_offset", b"_read_offset"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lag) -> _WhichOneofReturnType__lag | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__read_offset) -> _WhichOneofReturnType__read_offset | None: ...
 
 Global___QueuePartitionInfo: _TypeAlias = QueuePartitionInfo  # noqa: Y015
 

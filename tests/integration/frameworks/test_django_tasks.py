@@ -253,3 +253,10 @@ def test_the_list_of_dead_letters_names_their_tasks(project):
     command = [Path(sys.executable).with_name("streamctl"), "queue", "dead", f"{project.prefix}default"]
     shown = subprocess.check_output([*command, "--bootstrap", project.cluster.bootstrap], text=True)
     assert "task_project.tasks.refuse" in shown
+
+
+def test_a_worker_that_runs_until_it_is_idle_leaves_later_tasks(project):
+    later = "echo.using(run_after=timezone.now() + timezone.timedelta(days=1))"
+    project.run(f"{later}.enqueue('later'); echo.enqueue('now')")
+    project.manage("streamkeep_worker", "--until-idle")
+    assert [each[4] for each in project.take_events("task_finished")] == [["now"]]

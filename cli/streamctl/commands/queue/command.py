@@ -344,6 +344,16 @@ def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: boo
     help="The exit code with which the command makes its job a dead letter at once.",
 )
 @click.option("--until-empty", is_flag=True, help="Exit once no job is unread, running or waiting.")
+@click.option("--until-idle", is_flag=True, help="Exit once only jobs and retries for later are left.")
+@click.option(
+    "--close-timeout",
+    "close_timeout_ms",
+    metavar="DURATION",
+    default="25s",
+    show_default=True,
+    callback=_DELAY,
+    help="How long running commands may finish after Ctrl-C or SIGTERM.",
+)
 @cluster_options
 @pass_invocation
 def work(
@@ -356,6 +366,8 @@ def work(
     max_failures: int,
     reject_code: int | None,
     until_empty: bool,
+    until_idle: bool,
+    close_timeout_ms: int,
     **definition: Any,
 ) -> None:
     """Run a command for each job, with the record's value on standard input.
@@ -365,24 +377,28 @@ def work(
 
     Exit code 0 acknowledges the job, and any other retries it with backoff. The command gets JOB_ID,
     JOB_TOPIC, JOB_PARTITION, JOB_OFFSET, JOB_DELIVERY_COUNT, JOB_KEY, JOB_KEY_BASE64 and JOB_HEADERS (pairs
-    in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. After Ctrl-C
-    or SIGTERM, running commands have 25 seconds to finish. If the worker is killed, so are they. With
-    --until-empty, the exit code is 130 after a signal.
+    in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. A command
+    that outlasts --close-timeout, or whose worker is killed, is killed, and its job runs again. With
+    --until-empty or --until-idle, the exit code is 130 after a signal.
     """
     from streamctl.commands.queue import working
     from streamctl.connection import ask
     from streamkeep import QueueConsumer
 
     _check_definition(name, definition)
+    if until_empty and until_idle:
+        raise click.UsageError("give either --until-empty or --until-idle")
+    until: Any = "empty" if until_empty else "idle" if until_idle else None
     if shutil.which(command[0]) is None:
         raise click.UsageError(f"'{command[0]}' is not an executable file or a command on the PATH")
 
     async def run(cluster: Cluster) -> None:
         options: Any = {
             "max_failures": max_failures,
-            "tracebacks": False,
-        }  # They would show only this program.
+            "close_timeout_ms": close_timeout_ms,
+            "tracebacks": False,  # They would show only this program.
+        }
         worker: Any = QueueConsumer(cluster.client, queue=name, **options, **definition)
-        await working.work(worker, command, jobs, reject_code=reject_code, until_empty=until_empty)
+        await working.work(worker, command, jobs, reject_code=reject_code, until=until)
 
     ask(invocation, run)

@@ -10,6 +10,7 @@ import signal
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from typing import Literal
 
 from streamctl.errors import CommandError, ExitCode
 from streamctl.ui.output import note
@@ -36,19 +37,18 @@ async def work(
     concurrency: int,
     *,
     reject_code: int | None,
-    until_empty: bool,
+    until: Literal["empty", "idle"] | None,
 ) -> None:
     """Run the command for each job of the queue, until this coroutine is cancelled, and then return.
 
     After cancellation, commands that are still running may finish within the consumer's close timeout. With
-    `until_empty`, it then raises CommandError, because jobs may be left.
+    `until`, it then raises CommandError, because jobs may be left.
     """
     require_unix("`queue work`")
     with closing(Reaper()) as reaper, _showing_the_start():
         handler = _Command(consumer, command, reject_code, reaper)
         async with consumer:
-            until = "empty" if until_empty else None
-            running = start_task(consumer.run(handler.run, concurrency=concurrency, until=until))  # type: ignore[arg-type]
+            running = start_task(consumer.run(handler.run, concurrency=concurrency, until=until))
             with suppress(asyncio.CancelledError):
                 await asyncio.shield(running)
             handler.is_stopping = not running.done()
@@ -57,8 +57,8 @@ async def work(
                 await running
     if handler.failure is not None:
         raise CommandError(f"cannot start {command[0]}: {handler.failure.strerror}")
-    if until_empty and handler.is_stopping:
-        raise CommandError("stopped by a signal before the queue was empty", ExitCode.INTERRUPTED)
+    if until and handler.is_stopping:
+        raise CommandError(f"stopped by a signal before the queue was {until}", ExitCode.INTERRUPTED)
 
 
 class _Progress(logging.Handler):

@@ -26,7 +26,9 @@ class Command(BaseCommand):
         slots.add_argument("--concurrency", type=int, default=1, help="run tasks in this many threads")
         slots.add_argument("--processes", type=int, help="run CPU-bound tasks in this many child processes")
         parser.add_argument("--max-jobs-per-process", type=int, help="replace a child after this many tasks")
-        parser.add_argument("--until-empty", action="store_true", help="exit once no task is unfinished")
+        ends = parser.add_mutually_exclusive_group()
+        ends.add_argument("--until-empty", action="store_true", help="exit once no task is unfinished")
+        ends.add_argument("--until-idle", action="store_true", help="exit once only later tasks are left")
 
     def handle(self, *_: object, queue: str, backend: str, verbosity: int, **options: Any) -> None:
         chosen = _backend(backend, queue)
@@ -35,7 +37,7 @@ class Command(BaseCommand):
         if verbosity:
             self.stderr.write(f"Tasks: {', '.join(sorted(tasks)) or 'none'}", style_func=str)
         limits = {name: options[name] for name in ("concurrency", "processes", "max_jobs_per_process")}
-        limits["until"] = "empty" if options["until_empty"] else None
+        limits["until"] = "empty" if options["until_empty"] else "idle" if options["until_idle"] else None
         try:
             with chosen.consumer(queue) as worker:
                 worker.run(
