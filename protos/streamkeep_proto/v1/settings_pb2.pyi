@@ -82,6 +82,7 @@ class DescribedSetting(_message.Message):
     READ_ONLY_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    SHORTAGE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The setting's name, as listed in docs/reference/settings.md."""
     value: _builtins.str
@@ -104,6 +105,10 @@ class DescribedSetting(_message.Message):
     """The value is never shown."""
     problem: _builtins.str
     """Why the process cannot use the file that the setting names, as it is now; empty if it can."""
+    shortage: _builtins.str
+    """For a listener's address: which limit on connections is nearly or wholly used, and by whom. Empty if none is, or if
+    the caller may not describe the cluster.
+    """
     def __init__(
         self,
         *,
@@ -117,10 +122,11 @@ class DescribedSetting(_message.Message):
         read_only: _builtins.bool = ...,
         secret: _builtins.bool = ...,
         problem: _builtins.str = ...,
+        shortage: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value", "documentation", b"documentation", "name", b"name", "origin", b"origin", "problem", b"problem", "read_only", b"read_only", "secret", b"secret", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_value", b"_default_value", "default_value", b"default_value", "documentation", b"documentation", "name", b"name", "origin", b"origin", "problem", b"problem", "read_only", b"read_only", "secret", b"secret", "shortage", b"shortage", "source", b"source", "type", b"type", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__default_value: _TypeAlias = _typing.Literal["default_value"]  # noqa: Y015
     _WhichOneofArgType__default_value: _TypeAlias = _typing.Literal["_default_value", b"_default_value"]  # noqa: Y015
