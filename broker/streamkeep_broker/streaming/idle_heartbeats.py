@@ -41,7 +41,8 @@ class IdleHeartbeats:
 
     def _beat(self) -> None:
         loop = asyncio.get_running_loop()
-        now_s, due = loop.time(), []
+        now_s = loop.time()
+        due: list[Beat] = []
         for beat, due_s in self._due_s.items():
             if due_s > now_s + EARLY_S or len(due) == BEATS_AT_ONCE:
                 break
