@@ -30,6 +30,9 @@ DUE_STEP_MS = 100
 Adjacent records then tend to have the same delivery time, and can be stored as one offset range.
 """
 
+DUE_HEADER = "streamkeep.due"
+"""Its value is ms since 1970-01-01 UTC in decimal digits, or an ISO 8601 time with an offset."""
+
 DEFAULT_MAX_FAILURES = 10
 DEFAULT_MAX_LOSSES = 5
 
@@ -99,6 +102,10 @@ def describe_definition(definition: QueueDefinition) -> str:
     order = "key" if definition.orders_by_key else None
     delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
     return f"(topic={definition.topic!r}, {order=}, {delay_ms=}, dead_letters={definition.dead_letters!r})"
+
+
+def next_due_step(time_ms: int) -> int:
+    return -(-time_ms // DUE_STEP_MS) * DUE_STEP_MS
 
 
 def is_letter_of(queue: str, headers: Iterable[tuple[str, bytes | None]]) -> bool:

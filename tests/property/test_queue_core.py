@@ -5,14 +5,15 @@ from dataclasses import dataclass
 
 import pytest
 
-from streamkeep_broker.groups.queues import journal
+from streamkeep_broker.groups.queues import journal, schedule
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Limits
 from streamkeep_broker.groups.queues.frames import DecodedFrames, Frame
 from streamkeep_broker.groups.queues.journal import Journal
-from streamkeep_broker.groups.queues.portable import check_state, export_state, import_state
+from streamkeep_broker.groups.queues.portable import Packer, check_state, freeze, import_state
 from streamkeep_broker.groups.queues.state import WAITING, Cursor, Range
 from streamkeep_broker.groups.queues.workers import Offer
-from streamkeep_common.queues import pack_ranges
+from streamkeep_common.packed_queues import join
+from streamkeep_common.queues import DUE_HEADER, next_due_step, pack_ranges
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
 from streamkeep_proto.v1.records_pb2 import LogSegment
@@ -20,6 +21,17 @@ from streamkeep_proto.v1.records_pb2 import LogSegment
 PARTITIONS = (0, 1)
 MEMBERS = ("a", "b", "c")
 LIMITS = Limits(turn_records=7)
+SIZES = schedule.Sizes(
+    few_jobs=0,
+    width=4,
+    spans_per_width=2,
+    indexed_jobs=6,
+    min_indexed=2,
+    lead_ms=150,
+    woken=4,
+    turn_records=9,
+)
+NOW_MS = 1_900_000_000_000
 
 
 @dataclass
@@ -34,6 +46,9 @@ class Entry:
     losses: int = 0
     crashes: int = 0
     suspicions: int = 0
+    header: bytes | None = None
+    was_asleep: bool = False
+    """A job that does not sleep may be leased before its header's time, for the worker to postpone."""
 
 
 class Log:
@@ -52,13 +67,17 @@ class Log:
     def new_frame(self, partition, offset):
         return next((each for each in self.frames[partition] if offset < each.next_offset), None)
 
-    def old_frame(self, partition, offset):
+    def old_frame(self, partition, offset, wanted=None):
         return None if self.misses and self.rng.random() < 0.5 else self.new_frame(partition, offset)
+
+    span_frame = old_frame
 
 
 def frame_of(start, end, entries):
     columns = {"keys": [each.key for each in entries.values()], "values": [b"v"] * len(entries)}
     timestamps_ms = [each.timestamp_ms for each in entries.values()]
+    headers = enumerate(each.header for each in entries.values())
+    columns["headers"] = {at: [(DUE_HEADER, b"0"), (DUE_HEADER, text)] for at, text in headers if text}
     data = compacted_frame(
         start, end, Stamp(1, 0), offsets=list(entries), timestamps_ms=timestamps_ms, **columns
     )
@@ -68,12 +87,13 @@ def frame_of(start, end, entries):
 class Run:
     """`unfinished` is the model: the entries by partition and offset, in the order of their offsets."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, *, has_due_times=False):
         self.rng = rng = random.Random(seed)
-        self.is_ordered, self.delay_ms = rng.random() < 0.5, rng.choice((None, 0, 250))
+        self.is_ordered, self.delay_ms = rng.random() < 0.5 and not has_due_times, rng.choice((None, 0, 250))
+        self.has_due_times, self.max_wait_ms = has_due_times, None
         self.definition = QueueDefinition(orders_by_key=self.is_ordered, delay_ms=self.delay_ms)
-        self.log, self.now_ms, self.unfinished = Log(rng), 1_000, {}
-        self.dead = 0
+        self.log, self.now_ms, self.unfinished = Log(rng), NOW_MS, {}
+        self.dead, self.is_count_exact = 0, True
         self.log_starts = dict.fromkeys(PARTITIONS, 0)
         self.capacities, self.last_settlements, self.slots = {}, {}, {}
         self.journal = Journal()
@@ -95,6 +115,37 @@ class Run:
         )
         return not entry.holder and entry.due_ms <= self.now_ms and not is_blocked
 
+    def is_asleep(self, partition, offset):
+        """Ask the stored state alone, as a new host would."""
+        frame = self.log.new_frame(partition, offset)
+        at = frame.offsets.index(offset)
+        return at in frame.due_times_ms and any(
+            span.start <= offset < span.end
+            and span.holds(offset, frame.due_times_ms[at], frame.timestamps_ms[at])
+            for span in self.journal.state.spans_of(partition)
+        )
+
+    def check_every_job_is_stored_once(self):
+        """A job that has been read is either in a range or asleep, and no other record is asleep."""
+        state = self.journal.state
+        for partition, frames in self.log.frames.items():
+            for offset in (offset for frame in frames for offset in frame.offsets):
+                has_range, is_asleep = (
+                    state.at(partition, offset) is not None,
+                    self.is_asleep(partition, offset),
+                )
+                if (entry := self.unfinished.get((partition, offset))) is None:
+                    assert not is_asleep
+                elif offset < state.cursors[partition].offset and not self.is_ordered:
+                    assert has_range != is_asleep
+                    assert state.lowest_unfinished(partition) <= offset
+                    if is_asleep:
+                        entry.due_ms = next_due_step(int(entry.header))
+                    elif entry.was_asleep:
+                        assert entry.due_ms <= self.now_ms
+                        entry.due_ms = 0  # If the clock is set back now, its worker will postpone it.
+                    entry.was_asleep = is_asleep
+
     # --- operations ---
 
     def produce(self):
@@ -107,6 +158,9 @@ class Run:
                 due_ms = 0 if self.delay_ms is None else -(-(timestamp_ms + self.delay_ms) // 100) * 100
                 entries[offset] = Entry(self.rng.choice((None, b"x", b"y", b"z")), timestamp_ms, due_ms)
                 self.unfinished[partition, offset] = entries[offset]
+                if self.has_due_times and self.rng.random() < 0.7:
+                    time_ms = self.now_ms + self.rng.choice((500, self.rng.randint(-100, 2_000)))
+                    entries[offset].header = self.rng.choice((b"%d",) * 9 + (b"0%d",)) % time_ms
         self.log.frames[partition].append(frame_of(start, end, entries))
 
     def lease(self):
@@ -122,11 +176,13 @@ class Run:
                 entry = self.unfinished[grant.partition, offset]
                 assert self.is_available((grant.partition, offset))
                 assert grant[3:] == (entry.failures, entry.losses, entry.crashes)
-                entry.holder = grant.member_id
+                entry.holder, entry.due_ms, entry.was_asleep = grant.member_id, 0, False
             held = self.held_by(grant.member_id)
             assert len(held) <= self.capacities[grant.member_id]
             assert sum(self.unfinished[each].suspicions >= 2 for each in held) <= 1
             assert grant.member_id not in isolating
+        if self.has_due_times:
+            self.check_every_job_is_stored_once()
         return turn
 
     def settle(self, member=None, outcomes=("acknowledged", "acknowledged", "dead", "released", "retried")):
@@ -184,6 +240,29 @@ class Run:
     def wait(self):
         self.now_ms += self.rng.randint(1, 200)
 
+    def set_clock_back(self):
+        self.now_ms -= self.rng.randint(1, 400)
+
+    def change_retention(self):
+        self.max_wait_ms = self.rng.choice((None, 600, 1_200, 10_000, 10_000))
+        self.dispatcher.allow_sleep(self.max_wait_ms)
+
+    def truncate(self):
+        """Lose the last batch, whose offsets other records will get."""
+        partition = self.rng.choice(PARTITIONS)
+        frames, state = self.log.frames[partition], self.journal.state
+        if not frames or (end := frames[-1].base_offset) < self.log_starts[partition]:
+            return
+        lost = {(partition, offset) for offset in range(end, frames[-1].next_offset)}
+        entries = [self.unfinished.get(each) for each in lost]
+        if all(each and not each.holder for each in entries):
+            self.unfinished = {at: each for at, each in self.unfinished.items() if at not in lost}
+            frames.pop()
+            if end < state.cursors[partition].offset:
+                self.dispatcher.truncate(partition, Cursor(end))
+                self.dispatcher.expire(partition, self.log_starts[partition])
+                self.is_count_exact = False
+
     def compact(self, *, is_failing_over=False):
         """Remove some unleased records from one frame. With key order, only just before a failover."""
         partition = self.rng.choice(PARTITIONS)
@@ -222,7 +301,7 @@ class Run:
         before, self.journal = self.journal.state, Journal()
         list(self.journal.replay(self.slots))
         after = self.journal.state
-        assert sorted(after) == sorted(before)
+        assert (sorted(after), after.spans, after.sleeping) == (sorted(before), before.spans, before.sleeping)
         assert (after.header, after.cursors, after.holders) == (before.header, before.cursors, before.holders)
         self.dead += self.dispatcher.outcomes["dead"]
         if self.rng.random() < 0.3:
@@ -230,8 +309,8 @@ class Run:
         self.take_over()
 
     def move_to_another_cluster(self):
-        change, is_whole = export_state(self.journal.state, 10**6)
-        assert is_whole
+        frozen = freeze(self.journal.state)
+        change = join(piece for piece, _ in Packer().pieces(frozen))
         check_state(change, len(PARTITIONS), orders_by_key=self.is_ordered)
         self.journal, self.slots, self.last_settlements = Journal(), {}, {}
         import_state(self.journal.state, change, b"", b"")
@@ -242,15 +321,19 @@ class Run:
 
     def take_over(self):
         self.dispatcher = Dispatcher(self.definition, self.journal.state, LIMITS)
+        self.dispatcher.allow_sleep(self.max_wait_ms)
         for partition, start in self.log_starts.items():
             self.dispatcher.expire(partition, start)
+
+    def is_alarm_due(self):
+        return (due_ms := self.dispatcher.next_due_ms) is not None and due_ms <= self.now_ms
 
     def check_no_member_idles(self):
         self.log.misses = False
         while self.turn().is_exhausted:
             pass
         self.turn()  # A turn that ends a rebuild makes the parked keys available to the next one.
-        while self.turn().is_exhausted:
+        while self.turn().is_exhausted or self.is_alarm_due():
             pass
         self.log.misses = True
         available = [self.unfinished[each] for each in self.unfinished if self.is_available(each)]
@@ -278,7 +361,9 @@ class Run:
             self.turn()
         header, dead = state.header, self.dead + self.dispatcher.outcomes["dead"]
         offsets = sum(map(self.log.end_offset, PARTITIONS))
-        assert header.acknowledged + dead + header.expired + header.superseded == offsets
+        assert (state.spans, state.sleeping) == ({}, 0)
+        total = header.acknowledged + dead + header.expired + header.superseded
+        assert total == offsets or not self.is_count_exact
 
 
 WEIGHTS = {
@@ -308,6 +393,21 @@ def test_the_dispatcher_agrees_with_the_model(first_seed, monkeypatch):
         for operation in run.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=150):
             operation(run)
         run.drain()
+
+
+@pytest.mark.parametrize("first_seed", [0, 20, 40])
+def test_no_sleeping_job_is_lost_repeated_early_or_miscounted(first_seed, monkeypatch):
+    monkeypatch.setattr(journal, "SLOTS", 5)
+    monkeypatch.setattr(schedule, "SIZES", SIZES)
+    weights = WEIGHTS | {Run.set_clock_back: 0.3, Run.change_retention: 1, Run.truncate: 0.3}
+    slept = 0
+    for seed in range(first_seed, first_seed + 20):
+        run = Run(seed, has_due_times=True)
+        for operation in run.rng.choices(list(weights), list(weights.values()), k=150):
+            operation(run)
+            slept += run.journal.state.sleeping
+        run.drain()
+    assert slept
 
 
 @pytest.mark.parametrize("remove", [Dispatcher.expire, Dispatcher.reset, Dispatcher.truncate])

@@ -196,7 +196,8 @@ class RestorePointsService:
             for each in response.groups
             if request.queue_state_bytes and each.HasField("queue")
         ]
-        frozen = [(point, queue.exporter, queue.frozen_state()) for point, queue in queues]
+        wanted = Wanted(request.queue_state_bytes, request.packed_queue_bytes)
+        frozen = [(point, queue.exporter, queue.frozen_state(wanted)) for point, queue in queues]
         await self._groups.confirm_all()
         await _add_queue_states(frozen, request)
         _withhold_pieces(response, request)

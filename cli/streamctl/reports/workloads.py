@@ -127,6 +127,10 @@ def of_queue(info: QueueInfo) -> Iterator[Problem]:
         yield Notice("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
     if info.is_at_limit:
         yield Notice("queue", info.queue, "too many jobs are unfinished, so it reads no new ones")
+    elif info.is_near_limit:
+        yield Notice(
+            "queue", info.queue, "its retried, postponed or blocked jobs are at half of their limit or more"
+        )
     if info.problems:
         yield Lasting("queue", info.queue, info.problems[0])
 

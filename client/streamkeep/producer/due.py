@@ -19,11 +19,8 @@ from streamkeep.producer.arguments import (
     checked_timestamps,
 )
 from streamkeep.producer.record import header_tuple
-from streamkeep_common.queues import MAX_DELAY_MS
+from streamkeep_common.queues import DUE_HEADER, MAX_DELAY_MS
 from streamkeep_common.settings.durations import UNITS_MS
-
-DUE_HEADER = "streamkeep.due"
-"""Its value is ms since 1970-01-01 UTC in decimal digits, or an ISO 8601 time with an offset."""
 
 Due = datetime | timedelta
 """When a job is due: a time with a time zone, or a delay from now."""

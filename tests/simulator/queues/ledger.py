@@ -166,6 +166,8 @@ class Ledger:
             self._states.append(state)
             return
         self.note("queue loaded" + " with unfinished records" * bool(queue.state.range_count))
+        if queue.state.spans:
+            self.note("queue loaded with sleeping jobs")
         self.require(state in self._states[self._last_stored :], REPLAYED, state)
 
 
@@ -175,7 +177,8 @@ def _position(job):
 
 
 def _canonical(state):
-    return repr(state.header), sorted(state.cursors.items()), sorted(state.holders.items()), sorted(state)
+    parts = state.cursors.items(), state.holders.items(), state, state.spans.values()
+    return repr(state.header), *map(sorted, parts)
 
 
 def _worker_hooks(ledger):

@@ -11,6 +11,7 @@ from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.letter_writer import LetterWriter
+from streamkeep_broker.groups.queues.schedule import Schedule
 from streamkeep_broker.groups.queues.state import NO_KEY
 from streamkeep_broker.groups.queues.workers import Workers
 from streamkeep_broker.kafka.data_path import share_fetch
@@ -82,6 +83,10 @@ async def settle_before_letter(self, plan, partition, letters, limit_bytes, *, c
     await correct(self, plan, partition, letters, limit_bytes)
 
 
+def skip_last_woken(self, partition, offsets, correct=Schedule._add_ranges):
+    correct(self, partition, offsets[:-1])
+
+
 def _mutant(name, mistake, owner, attribute, broken, *, look=in_queues, first_seed=0):
     return Mutant(name, mistake, partial(patch.object, owner, attribute, broken), look, first_seed)
 
@@ -131,6 +136,13 @@ MUTANTS = (
         "blocked_total",
         property(lambda self: self.blocked_count),
         first_seed=2,
+    ),
+    _mutant(
+        "mark-without-waking",
+        "a span's mark advances past a job that is not woken",
+        Schedule,
+        "_add_ranges",
+        skip_last_woken,
     ),
     _mutant(
         "retry-to-any-worker",

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from streamkeep import Admin, Consumer, Producer
 from streamkeep.errors import StreamkeepError, UnknownTopicError
-from streamkeep_broker.groups.queues import frames, journal
+from streamkeep_broker.groups.queues import frames, journal, schedule
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.simulator import faults, seed_run
 from tests.simulator.programs import story as programs
@@ -38,6 +38,9 @@ KEYS = 6
 BATCHES = 16
 FAULTY_S = 10.0
 DRAIN_S = 120
+SIZES = schedule.Sizes(
+    few_jobs=0, width=8, spans_per_width=2, indexed_jobs=8, min_indexed=2, lead_ms=300, woken=4
+)
 
 PROGRAMS_REQUIRED = (
     *(f"fault {each}" for each in FAULTS),
@@ -51,7 +54,7 @@ REQUIRED = (
     "rows stored",
     *PROGRAMS_REQUIRED[-8:],
     *("queue host killed", "topic leader killed", "queue host isolated", "power cut", "stopped", "split"),
-    *("snapshot written", "queue loaded with unfinished records"),
+    *("snapshot written", "queue loaded with unfinished records", "queue loaded with sleeping jobs"),
     *shares.REQUIRED,
 )
 """Over a hundred seeds none of these may be zero."""
@@ -186,7 +189,7 @@ class QueuesWorld:
 
     async def _write(self):
         sequences, rng = Counter(), self.simulation.rng("due times")
-        later = rng.choice((0, 0, 0.2))
+        later = rng.choice((0, 0.6, 0.2))
         kinds = ("good",) if self.is_transactional else ("good",) * 8 + ("flaky", "bad")
         async with Producer(self.client) as producer:
             await producer.partitions_for(INPUT)
@@ -322,13 +325,16 @@ async def story(simulation, *, is_faulty):
 
 @contextmanager
 def shortened():
-    """Few slots make many generations, and a tiny cache makes the host fetch records again."""
+    """Few slots make many generations, and a tiny cache makes the host fetch records again. Every job with
+    a due time sleeps, in spans whose indexes are too small for them.
+    """
     with (
         programs.shortened(),
         patch.object(seed_run, "FAULTY_S", FAULTY_S),
         patch.object(seed_run, "MIN_FAULTS", 6),
         patch.object(seed_run, "PAUSE_S", (0.3, 2.0)),
         patch.object(journal, "SLOTS", 8),
+        patch.object(schedule, "SIZES", SIZES),
         patch.object(frames, "SMALL_FRAME_BYTES", 150),
         patch.object(frames.FrameCache.__init__, "__defaults__", (CACHE_BYTES,)),
     ):

@@ -11,20 +11,21 @@ from streamkeep_proto.v1.queues_pb2 import QueueInfo
 def count_later(queue: HostedQueue, now_ms: int) -> int:
     """Return the number of jobs that wait for a due time, a delay or a retry's backoff."""
     later = (each for each in queue.state if each.state == WAITING and each.time_ms > now_ms)
-    return sum(each.end - each.start for each in later)
+    sleeping = queue.state.sleeping - queue.dispatcher.schedule.count_due(now_ms)
+    return sleeping + sum(each.end - each.start for each in later)
 
 
 def count_active(queue: HostedQueue, info: QueueInfo, later: int) -> int | None:
     """Return the number of jobs that are running, or that a free worker would get.
 
     The result is None instead of 0 if the host cannot tell that there are none. Unread records count,
-    because only a worker learns their due times. Those that key order holds back do not, because each is
+    because the queue reads them only for a worker. Those that key order holds back do not, because each is
     behind a job that either counts or is due later.
     """
     if info.is_paused:
         return info.leased
     unread = 0 if info.is_at_limit else info.backlog - info.undecided
-    count = info.leased + queue.state.records[WAITING] - later + unread
+    count = info.leased + queue.state.records[WAITING] + queue.state.sleeping - later + unread
     return count if count or _knows_every_job(queue) else None
 
 

@@ -25,6 +25,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
     first_dead = max(header.redrive_offset, queue.cursor(DEAD_LETTERS).offset)
     leased_ms = min((each.time_ms for each in state if each.state > WAITING), default=now_ms)
     due_ms = [each.time_ms for each in state if each.state == WAITING and each.time_ms > now_ms]
+    due_ms += queue.dispatcher.schedule.later_times_ms(now_ms)
     blocking = nlargest(MAX_LISTED, blocked, key=lambda each: len(blocked[each]))
     return QueueInfo(
         queue=queue.group.name,
@@ -34,7 +35,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         undecided=sum(_undecided(queue, partition) for partition in sources),
         is_incomplete=not all(each.is_end_known for each in sources.values()),
         leased=sum(state.records[holder.number] for holder in state.holders.values()),
-        waiting=state.records[WAITING] + state.undeliverable,
+        waiting=state.records[WAITING] + state.sleeping + state.undeliverable,
         dead_lettered=header.letters if queue.definition.share_group else 0,
         blocked=queue.dispatcher.blocked_total,
         dead=letters.count(first_dead, queue.reader.end_offset(DEAD_LETTERS)),
@@ -43,6 +44,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         expired=header.expired,
         superseded=header.superseded,
         is_at_limit=queue.dispatcher.is_at_limit,
+        is_near_limit=queue.dispatcher.is_near_limit,
         redrive_offset=first_dead,
         members=[_describe_member(queue, member_id) for member_id in sorted(queue.group.members)],
         oldest=min(_first_records(queue), key=lambda each: each.timestamp_ms or now_ms, default=None),
@@ -80,6 +82,8 @@ def unfinished_counts(queue: HostedQueue) -> Counter[int]:
     for each in queue.state:
         if each.state != PARKED:
             counts[each.partition] += each.end - each.start
+    for span in queue.state.spans.values():
+        counts[span.partition] += span.jobs
     for (partition, _), behind in queue.dispatcher.blocked.items():
         counts[partition] += len(behind) // 2
     return counts
@@ -115,7 +119,8 @@ def _first_records(queue: HostedQueue) -> Iterator[UnfinishedRecord]:
     """Yield the first unfinished record of each partition of the topic."""
     for partition in queue.state.cursors:
         is_read = partition != DEAD_LETTERS and partition in queue.reader.sources
-        if is_read and (queue.state.first(partition) or _backlog(queue, partition)):
+        has_unfinished = queue.state.first(partition) or queue.state.spans_of(partition)
+        if is_read and (has_unfinished or _backlog(queue, partition)):
             yield _describe_record(queue, partition, queue.state.lowest_unfinished(partition))
 
 
@@ -126,7 +131,7 @@ def _describe_record(queue: HostedQueue, partition: int, offset: int) -> Unfinis
     background, so that a later description has one.
     """
     record = UnfinishedRecord(partition=partition, offset=offset)
-    frame = queue.reader.old_frame(partition, offset, allows_stale=True)
+    frame = queue.reader.old_frame(partition, offset, wanted=(), allows_stale=True)
     if frame is not None and (index := bisect_left(frame.offsets, offset)) < len(frame.offsets):
         record.timestamp_ms = frame.timestamps_ms[index]
     if (each := queue.state.at(partition, offset)) is not None:

@@ -19,13 +19,15 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import repeat
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice, repeat
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.groups.queues.due import DueRanges, Lane
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.letters import Letters
+from streamkeep_broker.groups.queues.schedule import Loss, Schedule
+from streamkeep_broker.groups.queues.spans import Waits
 from streamkeep_broker.groups.queues.state import (
     END,
     EXHAUSTED,
@@ -50,10 +52,14 @@ from streamkeep_common.queues import (
     DUE_STEP_MS,
     OffsetRange,
     consecutive,
+    next_due_step,
     offsets_in,
     unpack_ranges,
 )
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
+
+MAX_FETCHED_RANGES = 1_024
+"""How many ranges are searched for due records that one fetch can bring together."""
 
 
 class Limits(NamedTuple):
@@ -62,6 +68,7 @@ class Limits(NamedTuple):
     The queue stops reading new records when it has `records` unfinished records, `ranges` offset ranges of
     such records, or `blocked` records that wait for an earlier one with the same key. `turn_records` and
     `turn_bytes` limit how much is handed to members before other tasks get to run.
+    Sleeping jobs count for none of these.
     """
 
     ranges: int = 100_000
@@ -86,8 +93,17 @@ class Records(Protocol):
         """Return the batch at `offset`, the queue's read position, or None if it has not been fetched yet."""
         ...
 
-    def old_frame(self, partition: int, offset: int) -> Frame | None:
-        """Return the batch that contains `offset`. If it is not cached, start fetching it and return None."""
+    def old_frame(
+        self, partition: int, offset: int, wanted: Iterable[tuple[int, int]] | None = None
+    ) -> Frame | None:
+        """Return the batch that contains `offset`. If it is not cached, start fetching it and return None.
+
+        `wanted` has the ascending bounds of the offsets that will be needed next. By default, all will be.
+        """
+        ...
+
+    def span_frame(self, partition: int, start: int, end: int) -> Frame | None:
+        """Like `old_frame`, for reading from `start` to `end` without holding up the other fetches."""
         ...
 
     def end_offset(self, partition: int) -> int:
@@ -160,6 +176,7 @@ class Dispatcher:
         self._is_shared = bool(definition.share_group)
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
+        self.schedule = Schedule(state, self._count_lost_sleepers)
         self._workers = Workers(state)
         self._due = DueRanges(state, oldest_first=self._is_shared)
         self._rebuilding: dict[int, int] = {}
@@ -187,15 +204,31 @@ class Dispatcher:
     @property
     def is_at_limit(self) -> bool:
         """Whether the queue has stopped reading new records because too many are unfinished."""
+        return self._is_filled_to(1)
+
+    @property
+    def is_near_limit(self) -> bool:
+        return self._is_filled_to(0.5)
+
+    def _is_filled_to(self, share: float) -> bool:
         return (
-            self.state.range_count >= self._limits.ranges
-            or self.blocked_count >= self._limits.blocked
-            or self.state.records.total() >= self._limits.records
+            self.state.range_count >= share * self._limits.ranges
+            or self.blocked_count >= share * self._limits.blocked
+            or self.state.records.total() >= share * self._limits.records
         )
 
     @property
     def next_due_ms(self) -> int | None:
-        return self.state.timers[0][0] if self.state.timers else None
+        """When `lease` must be called next, even if nothing else happens."""
+        timers, alarm_ms = self.state.timers, self.schedule.alarm_ms
+        return timers[0][0] if timers and (alarm_ms is None or timers[0][0] < alarm_ms) else alarm_ms
+
+    def allow_sleep(self, max_wait_ms: int | None) -> None:
+        """Let new jobs sleep that are due at most this long after their timestamps. None lets none sleep."""
+        if max_wait_ms is None or self._orders_by_key or self._is_shared:
+            self.schedule.allow(None)
+        else:
+            self.schedule.allow(Waits(self._delay_ms or 0, max_wait_ms))
 
     def count_between(self, partition: int, start: int, end: int) -> int:
         """Return the number of offsets from `start` up to `end` that can stand for jobs."""
@@ -357,7 +390,7 @@ class Dispatcher:
             self.state.set_cursor(partition, Cursor(log_start))
         if log_start > self._log_starts.get(partition, 0):
             self._log_starts[partition] = log_start
-            count += self._expire_blocked(partition, log_start)
+            count += self._expire_blocked(partition, log_start) + self.schedule.expire(partition, log_start)
         for run in self._runs_in_state(WAITING, partition, 0, log_start):
             count += sum(each.end - each.start for each in run)
             self._pass_keys_on(run)
@@ -403,6 +436,7 @@ class Dispatcher:
         return (
             sum(each.end - each.start for each in ranges if each.state != PARKED)
             + sum(bisect_left(behind[::2], offset) for behind in lists)
+            + self.schedule.count_before(partition, offset)
             + self.count_between(partition, self.state.cursors.get(partition, Cursor(offset)).offset, offset)
         )
 
@@ -410,6 +444,9 @@ class Dispatcher:
         self.outcomes.update(expired=expired, superseded=superseded)
         self.state.header.expired += expired
         self.state.header.superseded += superseded
+
+    def _count_lost_sleepers(self, loss: Loss, count: int) -> None:
+        self._count_deleted(**{loss: count})
 
     def _expire_blocked(self, partition: int, log_start: int) -> int:
         before = self.blocked_count
@@ -440,6 +477,7 @@ class Dispatcher:
 
     def _cut(self, partition: int, offset: int, cursor: Cursor) -> None:
         self.state.cut(partition, offset, cursor)
+        self.schedule.cut(partition, offset)
         if partition == DEAD_LETTERS:
             self.letters = Letters(self.letters.name)
         else:
@@ -463,6 +501,7 @@ class Dispatcher:
         """
         turn = Turn(self._limits, now_ms)
         self._workers.begin({each: offer for each, offer in offers.items() if offer.capacity}, now_ms)
+        self.schedule.wake(now_ms, self._room_for_woken)
         turn.records_left -= self._due.collect(now_ms, turn.records_left // 2 + 1)
         for lane in self._due.lanes(of_suspects=True):
             self._lease_due(turn, records, lane, is_sharing=False)
@@ -477,7 +516,15 @@ class Dispatcher:
                     self._pass_markers(turn, records, partition)
         for lane in self._due.lanes(of_suspects=False):
             self._lease_due(turn, records, lane, is_sharing=False)
+        self.schedule.wake(now_ms, self._room_for_woken)  # The leases may have made room for the next turn.
+        self.schedule.reread(records.span_frame)
         return turn
+
+    @property
+    def _room_for_woken(self) -> int:
+        """Jobs are woken beyond the limits, so that retries do not keep them from running at their time."""
+        limits, state = self._limits, self.state
+        return min(2 * limits.ranges - state.range_count, limits.records * 11 // 10 - state.records.total())
 
     def _is_open(self, turn: Turn) -> bool:
         return bool(self._workers.open) and not turn.is_exhausted
@@ -499,7 +546,9 @@ class Dispatcher:
             if worker is None and lane.needs is None and workers.for_retry(each, is_sharing=False) is None:
                 self._due.set_aside(lane, each)
                 turn.records_left -= 1
-            elif worker is not None and (frame := records.old_frame(lane.partition, each.start)) is not None:
+            elif worker is not None and (
+                frame := records.old_frame(lane.partition, each.start, self._due_from(each, turn.now_ms))
+            ):
                 room = 1 if lane.is_suspect else worker.retry_room if is_sharing else worker.room
                 self._due.served(lane)
                 self._lease_again(
@@ -508,6 +557,12 @@ class Dispatcher:
                 turn.records_left -= self._due.collect(turn.now_ms, 1)
             else:
                 return
+
+    def _due_from(self, first: Range, now_ms: int) -> Iterator[tuple[int, int]]:
+        """Yield the bounds of a due range, and of the next ones in its partition that are due."""
+        for each in islice(self.state.onward(first.partition, first.start), MAX_FETCHED_RANGES):
+            if each.state == WAITING and each.time_ms <= now_ms:
+                yield each.start, each.end
 
     def _lease_again(self, turn: Turn, worker: Worker, frame: Frame, each: Range, count: int) -> None:
         """Lease up to `count` records from the start of a waiting range, unless compaction removed them."""
@@ -569,18 +624,23 @@ class Dispatcher:
         index, stop, is_live = first, len(offsets), partition != DEAD_LETTERS
         keys = frame.keys if self._orders_by_key and is_live else None
         may_wait = is_live and self._due_ms(frame.max_timestamp_ms) > turn.now_ms
+        may_sleep = is_live and self.schedule.takes_jobs and bool(frame.due_times_ms)
         while index < stop and self._is_open(turn):
+            if may_sleep and (count := self._put_to_sleep(turn, partition, frame, index, stop)):
+                index += count
+                continue
+            end = self.schedule.skip_awake(partition, frame, index, stop, turn.now_ms) if may_sleep else stop
             key = NO_KEY if keys is None else keys[index]
             due_ms = self._due_ms(frame.timestamps_ms[index]) if may_wait else 0
-            count = 1 if may_wait else min(stop - index, turn.records_left, share)
+            count = 1 if may_wait else min(end - index, turn.records_left, share)
             if key and (partition, key) in self.state.heads:
                 count = 1
                 self._block(partition, key, offsets[index], due_ms)
                 turn.records_left -= 1
             elif due_ms > turn.now_ms:
-                count = 1 if keys else self._count_due_together(frame, index, stop)
-                for start, end in consecutive(offsets[index : index + count]):
-                    self.state.put(Range(partition, start, end, WAITING, 0, 0, due_ms, key))
+                count = 1 if keys else self._count_due_together(frame, index, end)
+                for bounds in consecutive(offsets[index : index + count]):
+                    self.state.put(Range(partition, *bounds, WAITING, 0, 0, due_ms, key))
                 turn.records_left -= count
             elif keys:
                 count = self._grant_heads(turn, partition, frame, index, count)
@@ -591,6 +651,13 @@ class Dispatcher:
             if self.state.range_count >= self._limits.ranges:
                 break
         return index
+
+    def _put_to_sleep(self, turn: Turn, partition: int, frame: Frame, first: int, stop: int) -> int:
+        stop = min(stop, first + turn.records_left)
+        count = self.schedule.put_to_sleep(partition, frame, first, stop, turn.now_ms)
+        self.outcomes["postponed"] += count
+        turn.records_left -= count
+        return count
 
     def _grant(self, turn: Turn, worker: Worker, frame: Frame, offsets: Sequence[int], like: Range) -> int:
         """Lease as many of the offsets as the worker can take, and return how many were leased.
@@ -655,7 +722,7 @@ class Dispatcher:
         """Return when a record with this timestamp may first be leased."""
         if self._delay_ms is None:
             return 0
-        return -(-(timestamp_ms + self._delay_ms) // DUE_STEP_MS) * DUE_STEP_MS
+        return next_due_step(timestamp_ms + self._delay_ms)
 
     def _apart_from_delay(self, time_ms: int) -> int:
         """Return a time for a postponed record, which `change_delay` cannot mistake for one of `_due_ms`."""

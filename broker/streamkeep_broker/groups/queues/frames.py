@@ -8,7 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import accumulate
@@ -17,10 +17,11 @@ from typing import TypeVar
 
 from crc32c import crc32c
 
+from streamkeep_broker.groups.queues.spans import plain_due_ms
 from streamkeep_broker.groups.queues.state import NO_KEY
-from streamkeep_common.errors import BatchTooLargeError, InvalidBatchError
+from streamkeep_common.errors import BatchTooLargeError, CorruptDataError, InvalidBatchError
 from streamkeep_common.limits import KIB, MAX_RECORDS_BYTES, MIB
-from streamkeep_common.queues import is_letter_of
+from streamkeep_common.queues import DUE_HEADER, is_letter_of
 from streamkeep_common.records import (
     CONTROL,
     FRAME_HEADER_BYTES,
@@ -60,6 +61,11 @@ class _Decoded:
     def keys(self) -> Sequence[int]:
         keys = self.columns.keys or [None] * len(self.columns)
         return [NO_KEY if key is None else crc32c(key) + 1 for key in keys]
+
+    @cached_property
+    def due_times_ms(self) -> Mapping[int, int]:
+        found = ((index, plain_due_ms(each)) for index, each in self.columns.headers.items())
+        return {index: due_ms for index, due_ms in found if due_ms is not None}
 
     @cached_property
     def positions(self) -> Sequence[int]:
@@ -144,6 +150,20 @@ class Frame:
     def timestamps_ms(self) -> Sequence[int]:
         return self._columns.timestamps_ms if self._count else ()
 
+    @property
+    def due_times_ms(self) -> Mapping[int, int]:
+        """The due times that a host reads, by the records' positions. Batches without any are not decoded."""
+        if self._may_have_due_times:
+            try:
+                return self._decoded.get(self).due_times_ms
+            except CorruptDataError:  # The worker that gets these records reports this.
+                self._may_have_due_times = False
+        return {}
+
+    @cached_property
+    def _may_have_due_times(self) -> bool:
+        return DUE_HEADER.encode() in bytes(self._decompress() or self._data)
+
     def key_and_value(self, offset: int) -> tuple[bytes | None, bytes | None]:
         """Return those of the record at `offset`, or neither if compaction has removed it."""
         index = bisect_left(offsets := self.offsets, offset)
@@ -160,15 +180,20 @@ class Frame:
     @cached_property
     def decoded_bytes(self) -> int:
         """The size of the batch without compression."""
+        payload = self._decompress()
+        return self.size_bytes if payload is None else FRAME_HEADER_BYTES + len(payload)
+
+    def _decompress(self) -> bytes | memoryview | None:
+        """Return the records' bytes, or None unless they are validly compressed."""
         if self._codec is not Codec.NONE and self._count:
             with suppress(InvalidBatchError):  # Whoever decodes the records reports this.
                 payload = self._data[FRAME_HEADER_BYTES:]
                 if has_rows(self._data):
                     from streamkeep_common.records.row_payload import decompress_rows  # lazy, to save memory
 
-                    return FRAME_HEADER_BYTES + len(decompress_rows(self._codec, payload))
-                return FRAME_HEADER_BYTES + len(decompress(self._codec, payload, max_bytes=MAX_RECORDS_BYTES))
-        return self.size_bytes
+                    return decompress_rows(self._codec, payload)
+                return decompress(self._codec, payload, max_bytes=MAX_RECORDS_BYTES)
+        return None
 
     def weigh(self, offsets: Sequence[int]) -> int:
         """Return the decoded size of the records at these ascending offsets."""

@@ -16,7 +16,7 @@ from typing import Protocol
 from streamkeep_broker.groups.group import Group
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
-from streamkeep_broker.groups.queues.export import Exporter
+from streamkeep_broker.groups.queues.export import Exporter, Wanted
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
@@ -30,11 +30,12 @@ from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnknownTopicError
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_common.queues import (
     DEAD_LETTERS,
+    MAX_DELAY_MS,
     OffsetRange,
     check_ranges,
     consecutive,
@@ -176,9 +177,12 @@ class HostedQueue:
         """Whether workers have finished jobs in this cluster since the topic last became a mirror."""
         return self.state.header.worked_in_mirror == self._mirror_mark != 0
 
-    def frozen_state(self) -> FrozenState:
-        """Return the present state, for the `exporter`."""
-        return freeze(self.state, self.dispatcher.count_between, self.dispatcher.blocked_total)
+    def frozen_state(self, wanted: Wanted) -> FrozenState:
+        """Return the present state, for the `exporter`. Raises GroupLoadingError if that is too early."""
+        frozen = freeze(self.state, self.dispatcher.count_between, self.dispatcher.blocked_total)
+        if frozen.spans:
+            self.wake()  # They may have to be reread.
+        return self.exporter.with_indexes(frozen, self.dispatcher.schedule, wanted)
 
     def restore(self, state: QueueState, *, letters: int) -> None:
         """Replace the state, and the group's offsets, with one that was imported from another cluster."""
@@ -440,6 +444,8 @@ class HostedQueue:
         if header.dead_letters_id:
             topic_ids[DEAD_LETTERS] = header.dead_letters_id
         self.dispatcher.gaps, self.dispatcher.end_of_log = _failover_gaps(topic), self._end_of_log
+        has_schedule = image.feature_level >= SCHEDULE_FEATURE_LEVEL
+        self.dispatcher.allow_sleep(_max_wait_ms(topic, self.group.name) if topic and has_schedule else None)
         self.reader.reads_ahead = bool(self.links)
         self.reader.follow(topic_ids)
 
@@ -521,6 +527,13 @@ def _is_gone(image: ClusterImage, topic_id: bytes) -> bool:
     """
     is_lost = image.cluster_epoch > 1 and bool(topic_id) and topic_id not in image.topics
     return is_lost or is_deleted(image, topic_id)
+
+
+def _max_wait_ms(topic: TopicImage, queue: str) -> int:
+    """Return how long after its timestamp a job may be due. Workers refuse those that are due later."""
+    settings = TopicSettings.of(topic.settings)
+    is_kept = not settings.deletes or settings.retention_ms < 0 or queue in settings.retain_for
+    return MAX_DELAY_MS if is_kept else min(MAX_DELAY_MS, settings.retention_ms - 1)
 
 
 def _failover_gaps(topic: TopicImage | None) -> dict[int, tuple[int, int]]:

@@ -78,4 +78,4 @@ class Journal:
 
     def _advance(self, slot: int, change: QueueChange) -> None:
         self._next_slot = slot + 1
-        self._rows = self._rows + len(change.states) if slot else 0
+        self._rows = self._rows + len(change.states) + len(change.spans) if slot else 0

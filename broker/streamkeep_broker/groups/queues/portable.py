@@ -7,14 +7,16 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain
+from itertools import chain, groupby
 from typing import NamedTuple
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from streamkeep_broker.groups.queues.dispatcher import Limits
+from streamkeep_broker.groups.queues.span_index import SpanIndex
+from streamkeep_broker.groups.queues.spans import MAX_SPANS, MAX_WIDTH, Span, SpanId, decode_span
 from streamkeep_broker.groups.queues.state import (
     END,
     PARKED,
@@ -31,7 +33,7 @@ from streamkeep_broker.groups.queues.state import (
 from streamkeep_common.errors import InvalidRequestError, UnsupportedFeatureError
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.packed_queues import join, pack
-from streamkeep_common.queues import DEAD_LETTERS
+from streamkeep_common.queues import DEAD_LETTERS, consecutive, next_due_step
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 from streamkeep_proto.v1.restore_points_pb2 import QueuePiece
 
@@ -48,6 +50,9 @@ class FrozenState(NamedTuple):
     rows: list[Range]
     finished_jobs: int
     """At most how many finished jobs lie beyond the lowest unfinished offsets."""
+    spans: list[Span]
+    indexes: Mapping[SpanId, SpanIndex] | None = None
+    """The whole index of each span, if the sleeping jobs can be exported as ranges."""
 
 
 def freeze(
@@ -61,9 +66,11 @@ def freeze(
     lowest = {each: Cursor(state.lowest_unfinished(each)) for each in partitions}
     rows = list(chain.from_iterable(state.between(each, 0, END) for each in partitions))
     passed = sum(count_between(each, lowest[each].offset, cursors[each].offset) for each in partitions)
-    unfinished = state.records.total() - state.records[PARKED] + blocked
+    unfinished = state.records.total() - state.records[PARKED] + state.sleeping + blocked
     header = replace(state.header, worked_in_mirror=0)
-    return FrozenState(header, cursors, lowest, rows, max(0, passed - unfinished))
+    return FrozenState(
+        header, cursors, lowest, rows, max(0, passed - unfinished), sorted(state.spans.values())
+    )
 
 
 class Packer:
@@ -78,7 +85,7 @@ class Packer:
 
         That work is kept even if the caller gives up.
         """
-        yield pack(encode(frozen.header, frozen.cursors, {}, [])), False
+        yield pack(encode(frozen.header, frozen.cursors, {}, [], frozen.spans)), False
         used = {}
         for rows in _divide(frozen.rows, sorted(self._known)):
             place = rows[0].partition, rows[0].start
@@ -114,8 +121,20 @@ def _unleased(each: Range) -> Range:
 
 
 def could_fit(frozen: FrozenState, max_bytes: int) -> bool:
-    """Return False if the plain form certainly exceeds `max_bytes`: each column takes at least a byte."""
-    return len(frozen.rows) * len(Range._fields) <= max_bytes
+    """Return False if the plain form certainly exceeds `max_bytes`, or the limits of a queue without spans.
+
+    Each span takes at least a row, and each column of a row at least a byte.
+    """
+    if (len(frozen.rows) + len(frozen.spans)) * len(Range._fields) > max_bytes:
+        return False
+    return sum(each.jobs for each in frozen.spans) <= Limits().records
+
+
+def sleepers_as_ranges(partition: int, index: SpanIndex) -> Iterator[Range]:
+    """Yield the ranges that a span's jobs would have if workers had postponed them."""
+    for time_ms, jobs in groupby(index, key=lambda each: next_due_step(each[0])):
+        for start, end in consecutive(sorted(offset for _, offset in jobs)):
+            yield Range(partition, start, end, WAITING, time_ms=time_ms + 1)  # See `change_delay`.
 
 
 def plain_state(
@@ -123,17 +142,11 @@ def plain_state(
 ) -> tuple[QueueChange, bool]:
     """Return the state as one message, and whether it is whole. `pieces` are needed only if it `could_fit`.
 
-    If it exceeds `max_bytes`, each partition restarts at its lowest unfinished offset instead.
+    If it exceeds `max_bytes` or has spans, each partition restarts at its lowest unfinished offset instead.
     """
-    if could_fit(frozen, max_bytes) and (whole := join(pieces)).ByteSize() <= max_bytes:
+    if not frozen.spans and could_fit(frozen, max_bytes) and (whole := join(pieces)).ByteSize() <= max_bytes:
         return whole, True
     return encode(replace(frozen.header, blocked=None), frozen.lowest_unfinished, {}, []), False
-
-
-def export_state(state: QueueState, max_bytes: int) -> tuple[QueueChange, bool]:
-    """Return the `plain_state` in one step."""
-    frozen = freeze(state)
-    return plain_state(frozen, [piece for piece, _ in Packer().pieces(frozen)], max_bytes)
 
 
 def check_state(change: QueueChange, partition_count: int, *, orders_by_key: bool) -> None:
@@ -172,7 +185,22 @@ def checking(change: QueueChange, partition_count: int, *, orders_by_key: bool) 
         all(DEAD_LETTERS <= each < partition_count for each in ends),
         f"it has a partition that the topic, with {partition_count}, does not have",
     )
+    _check_spans(change, ends)
     yield from _check_rows(change, ends, orders_by_key=orders_by_key)
+
+
+def _check_spans(change: QueueChange, ends: dict[int, int]) -> None:
+    _require(len(change.spans) <= MAX_SPANS, "it has too many spans")
+    passed: dict[int, int] = {}
+    for each in map(decode_span, change.spans):
+        limit = min(ends.get(each.partition, 0), each.base + MAX_WIDTH)
+        is_placed = passed.get(each.partition, 0) <= each.base <= each.start < each.end <= limit
+        _require(
+            is_placed and each.partition != DEAD_LETTERS, "its spans overlap, or lie beyond their cursor"
+        )
+        is_timed = 0 <= each.next_ms <= each.last_ms <= MAX_TIMESTAMP_MS
+        _require(is_timed and 0 < each.jobs <= MAX_WIDTH, "a span's time or count is out of range")
+        passed[each.partition] = each.end
 
 
 def _check_rows(change: QueueChange, ends: dict[int, int], *, orders_by_key: bool) -> Iterator[None]:
@@ -225,6 +253,8 @@ def importing(
     for cursor in change.cursors:
         if cursor.partition not in left_out:
             state.set_cursor(cursor.partition, Cursor(cursor.offset))
+    for span in change.spans:
+        state.set_span(decode_span(span))
     for number, row in enumerate(decode_rows(change), 1):
         if row.partition not in left_out:
             state.put(row)

@@ -39,7 +39,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import QUEUES_FEATURE_LEVEL, TopicImage
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
 from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_common.queues import (
     DEAD_LETTERS,
@@ -279,10 +279,9 @@ class Queues:
 
     def _check_replacement(self, name: str, request: RestoreQueue) -> TopicImage | None:
         """Raise unless the queue may be restored. Returns its topic, or None if it keeps its own state."""
-        if (level := self._environment.topics.image.feature_level) < RECOVERY_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(
-                f"restoring a queue needs feature level {RECOVERY_FEATURE_LEVEL}, not {level}"
-            )
+        needed = SCHEDULE_FEATURE_LEVEL if request.state.spans else RECOVERY_FEATURE_LEVEL
+        if (level := self._environment.topics.image.feature_level) < needed:
+            raise UnsupportedFeatureError(f"restoring a queue needs feature level {needed}, not {level}")
         # A copy on a mirror follows its original when that is redefined.
         topic = self._check_creation(name, request.queue, may_differ=bool(request.mirror_version))
         definition = request.queue.definition

@@ -1,7 +1,7 @@
 """Fetches the committed records of a work queue's partitions from their leaders, over ordinary Fetch streams.
 
-Each partition has a fetch subscription that prefetches from the queue's read position. A second, short-lived
-subscription fetches records that are needed and no longer cached. All batches are kept in the broker's
+Each partition has a fetch subscription that prefetches from the queue's read position. Short-lived
+subscriptions fetch records that are needed and no longer cached. All batches are kept in the broker's
 `FrameCache`, which bounds their memory however many queues and partitions there are.
 
 Queues without members only watch their partitions, so they share their streams. Longer reads use the queue's
@@ -53,8 +53,12 @@ READ_AHEAD_BYTES = 2 * MIB
 """How many bytes a queue prefetches in total. Each partition gets at least MIN_READ_AHEAD_BYTES."""
 MIN_READ_AHEAD_BYTES = 32 * KIB
 REFETCH_BYTES = 512 * KIB
+MAX_SKIPPED_BYTES = 32 * KIB
+"""Fetching this much that nobody needs costs about as much as another round trip."""
 MAX_REFETCHES = 8
 """How many partitions of a queue fetch uncached batches at once, so that these do not evict each other."""
+MAX_SPAN_FETCHES = 2
+"""How many partitions of a queue fetch batches for its schedule at once, in addition."""
 MAX_UNCONVERTED_RECORDS = 500
 """A share group's queue takes batches of Kafka's rows up to this size as they are, to pass them on whole.
 
@@ -104,7 +108,8 @@ class Source:
         self.ahead_bytes = self.credit_bytes = 0
         self.fetch_from = Cursor(0)
         self.subscription: Subscription | None = None
-        self.refetch: Subscription | None = None
+        self.bytes_per_offset = 1.0
+        """The average in the batches that were fetched last."""
         self.is_verified = False
         """Whether the current leader has accepted the queue's fetch offset.
 
@@ -145,7 +150,8 @@ class TopicReader:
         self._own_streams = LeaderStreams(environment, tasks)
         self._shared_streams = shared_streams
         self._with_new_frames: dict[int, None] = {}
-        self._refetching: set[Source] = set()
+        self._refetches: dict[Source, Subscription] = {}
+        self._span_fetches: dict[Source, Subscription] = {}
         self._is_retrying = False
 
     # --- Records ---
@@ -172,20 +178,45 @@ class TopicReader:
             self._with_new_frames.pop(partition, None)
         return self.old_frame(partition, offset) if source.ahead else None
 
-    def old_frame(self, partition: int, offset: int, *, allows_stale: bool = False) -> Frame | None:
+    def old_frame(
+        self,
+        partition: int,
+        offset: int,
+        wanted: Iterable[tuple[int, int]] | None = None,
+        *,
+        allows_stale: bool = False,
+    ) -> Frame | None:
         if (source := self.sources.get(partition)) is None:
             return None
         if self._is_for_share_group and offset < source.log_start_offset:
             return None  # Retries have no delay, so they would get deleted records before those expire.
         if (found := source.cached.find(offset)) is not None and (allows_stale or not found.is_stale):
             return found
-        is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
-        may_start = source.refetch is None and len(self._refetching) < MAX_REFETCHES and not self._is_retrying
-        if is_fetchable and may_start:
-            source.refetch = self._subscribe(source, Cursor(offset), REFETCH_BYTES)
-            if source.refetch is not None:
-                self._refetching.add(source)
+        if len(self._refetches) < MAX_REFETCHES:
+            self._refetch(self._refetches, source, offset, wanted)
         return None
+
+    def span_frame(self, partition: int, start: int, end: int) -> Frame | None:
+        if (source := self.sources.get(partition)) is None:
+            return None
+        if (found := source.cached.find(start)) is None and len(self._span_fetches) < MAX_SPAN_FETCHES:
+            self._refetch(self._span_fetches, source, start, [(start, end)])
+        return found
+
+    def _refetch(
+        self,
+        running: dict[Source, Subscription],
+        source: Source,
+        offset: int,
+        wanted: Iterable[tuple[int, int]] | None,
+    ) -> None:
+        is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
+        if is_fetchable and source not in running and not self._is_retrying:
+            size_bytes = (
+                REFETCH_BYTES if wanted is None else fetch_bytes(offset, wanted, source.bytes_per_offset)
+            )
+            if (subscription := self._subscribe(source, Cursor(offset), size_bytes)) is not None:
+                running[source] = subscription
 
     def end_offset(self, partition: int) -> int:
         return self.sources[partition].end_offset if partition in self.sources else UNKNOWN
@@ -259,11 +290,14 @@ class TopicReader:
         return (streams or self._own_streams).subscribe(broker_id, start, subscriber)
 
     def _unsubscribe(self, source: Source) -> None:
-        for each in (source.subscription, source.refetch):
+        for each in (
+            source.subscription,
+            self._refetches.pop(source, None),
+            self._span_fetches.pop(source, None),
+        ):
             if each is not None:
                 each.link.remove(each.id)
-        source.subscription = source.refetch = None
-        self._refetching.discard(source)
+        source.subscription = None
         source.is_verified = False
 
     def _leader_of(self, source: Source) -> tuple[int, int]:
@@ -308,15 +342,16 @@ class TopicReader:
         self, source: Source, first_offset: int, subscription: Subscription, fetched: FetchedPartition
     ) -> None:
         decoded, source.silent_leader = self._cache.decoded, 0
+        is_refetch = subscription != source.subscription
         try:
             if fetched.HasField("error"):
                 raise from_proto(fetched.error)
-            if subscription == source.refetch:
+            if is_refetch:
                 self._take_refetched(source, subscription, list(_frames(fetched, first_offset, decoded)))
             else:
                 self._take_ahead(source, list(_frames(fetched, source.fetch_from.offset, decoded)))
         except StreamkeepError as error:
-            must_locate = isinstance(error, OffsetOutOfRangeError) and subscription != source.refetch
+            must_locate = isinstance(error, OffsetOutOfRangeError) and not is_refetch
             earlier_problem = source.problem
             self._failed(source, error)
             if must_locate:  # This is normal after retention, and a problem only if locating does not help.
@@ -331,6 +366,7 @@ class TopicReader:
     def _take_ahead(self, source: Source, frames: list[Frame]) -> None:
         if frames:
             self._cache.trim()
+            source.bytes_per_offset = _bytes_per_offset(frames)
         for frame in frames:
             source.cached.add(frame)
             source.ahead.append((frame.next_offset, frame.size_bytes))
@@ -342,8 +378,9 @@ class TopicReader:
     def _take_refetched(self, source: Source, subscription: Subscription, frames: list[Frame]) -> None:
         if frames:
             subscription.link.remove(subscription.id)
-            source.refetch = None
-            self._refetching.discard(source)
+            is_for_span = self._span_fetches.get(source) == subscription
+            del (self._span_fetches if is_for_span else self._refetches)[source]
+            source.bytes_per_offset = _bytes_per_offset(frames)
         for frame in frames:
             source.cached.add(frame)
 
@@ -401,6 +438,20 @@ class TopicReader:
         raise_if_error(start.error)
         raise_if_error(end.error)
         return start.offset, Cursor(end.offset, end.leader_epoch)
+
+
+def fetch_bytes(offset: int, wanted: Iterable[tuple[int, int]], bytes_per_offset: float) -> int:
+    """Return the credit that brings the batch at `offset`, and the `wanted` offsets that follow closely."""
+    last = offset
+    for start, end in wanted:
+        if (start - last - 1) * bytes_per_offset > MAX_SKIPPED_BYTES:
+            break
+        last = end - 1
+    return min(REFETCH_BYTES, 1 + int((last - offset) * bytes_per_offset))
+
+
+def _bytes_per_offset(frames: list[Frame]) -> float:
+    return sum(each.size_bytes for each in frames) / (frames[-1].next_offset - frames[0].base_offset)
 
 
 def _frames(fetched: FetchedPartition, offset: int, decoded: DecodedFrames) -> Iterator[Frame]:

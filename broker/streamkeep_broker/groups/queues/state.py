@@ -1,7 +1,7 @@
 """The stored state of a work queue: how far it has read, and which records are unfinished.
 
 Each partition has a *cursor*, the next offset to read. Unfinished records below the cursor are stored as
-ranges of consecutive offsets. This module performs no I/O.
+ranges of consecutive offsets, unless they are asleep in a span. This module performs no I/O.
 """
 
 # A queue ordered by key stores only the oldest unfinished record of each key, its *head*. The later records
@@ -12,13 +12,14 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from heapq import heappush
 from itertools import accumulate, groupby
 from operator import add, sub
 from typing import NamedTuple
 
+from streamkeep_broker.groups.queues.spans import Span, SpanId, decode_span
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 
 WAITING = 0
@@ -158,6 +159,10 @@ class QueueState:
 
         The dispatcher pops the entries that are due. An entry is outdated if its range has since changed.
         """
+        self.spans: dict[SpanId, Span] = {}
+        self.sleeping = 0
+        """The number of unfinished records that the spans stand for. `records` does not count them."""
+        self._spans_of: dict[int, dict[int, Span]] = {}
         self._ranges: dict[int, tuple[list[int], list[Range]]] = {}
         """Each partition's ranges in offset order, with their starts as a separate list for bisection."""
         self._replayed_rows = 0
@@ -165,6 +170,7 @@ class QueueState:
         self._new_rows: list[Range] = []
         self._new_cursors: dict[int, Cursor] = {}
         self._new_holders: dict[str, Holder] = {}
+        self._new_spans: dict[SpanId, Span] = {}
 
     # --- queries ---
 
@@ -189,7 +195,16 @@ class QueueState:
 
     def lowest_unfinished(self, partition: int) -> int:
         first = self.first(partition)
-        return self.cursors[partition].offset if first is None else first.start
+        offset = self.cursors[partition].offset if first is None else first.start
+        return min([offset, *(each.start for each in self.spans_of(partition))])
+
+    def spans_of(self, partition: int) -> Collection[Span]:
+        return self._spans_of[partition].values() if partition in self._spans_of else ()
+
+    def onward(self, partition: int, offset: int) -> Iterator[Range]:
+        """Yield the partition's ranges that start at or after `offset`."""
+        starts, ranges = self._ranges.get(partition, ([], []))
+        return map(ranges.__getitem__, range(bisect_left(starts, offset), len(ranges)))
 
     def at(self, partition: int, offset: int) -> Range | None:
         """Return the range of unfinished records that contains `offset`, or None."""
@@ -226,7 +241,7 @@ class QueueState:
         self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
 
     def cut(self, partition: int, offset: int, cursor: Cursor = NO_CURSOR) -> None:
-        """Forget the partition's unfinished records from `offset` on, and set its read position."""
+        """Forget the partition's ranges from `offset` on, and set its read position."""
         for run in reversed(self.runs(partition, offset, END)):
             self.remove(run)
         self.set_cursor(partition, cursor)
@@ -242,6 +257,14 @@ class QueueState:
         self._new_holders[member_id] = self.holders[member_id] = holder
         if holder == NO_HOLDER:
             del self.holders[member_id]
+
+    def set_span(self, span: Span) -> None:
+        """Add or update a span, or remove it if it has no jobs."""
+        span_id, siblings = span.id, self._spans_of.setdefault(span.partition, {})
+        self.sleeping += span.jobs - (siblings[span.base].jobs if span.base in siblings else 0)
+        self._new_spans[span_id] = self.spans[span_id] = siblings[span.base] = span
+        if not span.jobs:
+            del self.spans[span_id], siblings[span.base]
 
     def _overwrite(self, row: Range) -> None:
         partition, start, end, state = row[:4]
@@ -287,21 +310,23 @@ class QueueState:
 
     @property
     def has_change(self) -> bool:
-        is_modified = bool(self._new_rows or self._new_cursors or self._new_holders)
+        is_modified = bool(self._new_rows or self._new_cursors or self._new_holders or self._new_spans)
         return is_modified or self.header != self._taken_header
 
     def change(self) -> QueueChange:
         """Return the modifications since the last call of `clear_change`."""
-        return encode(self.header, self._new_cursors, self._new_holders, self._new_rows)
+        return encode(
+            self.header, self._new_cursors, self._new_holders, self._new_rows, self._new_spans.values()
+        )
 
     def snapshot(self) -> QueueChange:
         """Return the queue's whole state, as a change that rebuilds it from an empty state."""
-        return encode(self.header, self.cursors, self.holders, list(self))
+        return encode(self.header, self.cursors, self.holders, list(self), self.spans.values())
 
     def clear_change(self) -> None:
         """Forget the pending modifications, because they have been written to the log."""
         self._taken_header = replace(self.header)
-        self._new_rows, self._new_cursors, self._new_holders = [], {}, {}
+        self._new_rows, self._new_cursors, self._new_holders, self._new_spans = [], {}, {}, {}
 
     def replay(self, change: QueueChange) -> Iterator[None]:
         """Apply a stored change or snapshot, yielding regularly so that other tasks can run."""
@@ -310,6 +335,10 @@ class QueueState:
             self.set_cursor(cursor.partition, Cursor(cursor.offset, cursor.leader_epoch))
         for holder in change.holders:
             self.set_holder(holder.member_id, Holder(holder.number, holder.settled))
+        for span in change.spans:
+            self.set_span(decode_span(span))
+        if change.spans:
+            yield
         for row in decode_rows(change):
             self._overwrite(row)
             self._replayed_rows += 1
@@ -327,7 +356,11 @@ def _overlap(starts: Sequence[int], ranges: Sequence[Range], start: int, end: in
 
 
 def encode(
-    header: Header, cursors: dict[int, Cursor], holders: dict[str, Holder], rows: Sequence[Range]
+    header: Header,
+    cursors: dict[int, Cursor],
+    holders: dict[str, Holder],
+    rows: Sequence[Range],
+    spans: Iterable[Span] = (),
 ) -> QueueChange:
     partitions, starts, ends, states, failures, losses, times_ms, keys, histories = (
         zip(*rows, strict=True) if rows else [()] * len(Range._fields)
@@ -352,6 +385,8 @@ def encode(
         change.cursors.add(partition=partition, offset=cursor.offset, leader_epoch=cursor.leader_epoch)
     for member_id, holder in holders.items():
         change.holders.add(member_id=member_id, number=holder.number, settled=holder.settled)
+    for span in spans:
+        change.spans.add(**span._asdict())
     return change
 
 

@@ -77,7 +77,7 @@ class ProduceOptions:
     @property
     def _own_headers(self) -> tuple[tuple[str, bytes], ...]:
         """The headers that the options add to each record. The due time is a stand-in of the right size."""
-        from streamkeep.producer.due import DUE_HEADER
+        from streamkeep_common.queues import DUE_HEADER
 
         return self.headers if self.due is None else (*self.headers, (DUE_HEADER, bytes(13)))
 
