@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from itertools import islice
 
 from streamkeep_broker.groups.host import GroupHost
@@ -14,12 +15,15 @@ MAX_QUEUES = 500
 """The maximum number of queues whose metrics are exported, because clients can create any number."""
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 
+_logger = logging.getLogger(__name__)
+
 
 class QueueMetrics:
     """Exports the metrics of the work queues that this broker coordinates, refreshing them at each scrape."""
 
     def __init__(self, metrics: Metrics, host: GroupHost) -> None:
         self._host = host
+        self._is_over_limit = False
         self._records = metrics.gauge(
             "queue_records", "Records of the queue in each state", ("queue", "state")
         )
@@ -52,6 +56,13 @@ class QueueMetrics:
         hosted = ((shard.store, queue) for shard in self._host for queue in shard.queues)
         for store, queue in islice(hosted, MAX_QUEUES):
             self._export(queue, self._host.clock.now_ms(), may_be_replaced=store.may_be_replaced)
+        was_over_limit, self._is_over_limit = self._is_over_limit, next(hosted, None) is not None
+        if self._is_over_limit and not was_over_limit:
+            _logger.warning(
+                "this broker hosts over %d queues, and exports no metrics for the rest; delete unused ones, "
+                "or add brokers",
+                MAX_QUEUES,
+            )
 
     def _export(self, queue: HostedQueue, now_ms: int, *, may_be_replaced: bool) -> None:
         info = describe_queue(queue, now_ms)

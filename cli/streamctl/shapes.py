@@ -715,9 +715,9 @@ SHAPES: Mapping[str, Shape] = {
     "dev start": [_PROCESS],
     "dev stop": [_PROCESS],
     "dev status": [_PROCESS],
-    "dev start-process": [_PROCESS],
-    "dev stop-process": [_PROCESS],
-    "dev kill-process": [_PROCESS],
+    "dev start-process": _PROCESS,
+    "dev stop-process": _PROCESS,
+    "dev kill-process": _PROCESS,
 }
 
 LINES = {

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -27,6 +27,9 @@ from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
+
+if TYPE_CHECKING:
+    from streamkeep import Admin
 
 MAX_PASSWORD_BYTES = 1_024
 
@@ -84,6 +87,8 @@ def create(
         password = _password(name, file, variable)
         ask(invocation, lambda cluster: cluster.admin.create_user(name, password, validate_only=dry_run))
     _report(invocation, name, f"{'Would create' if dry_run else 'Created'} user {name}.")
+    if inherited := ask(invocation, lambda cluster: _count_rules(cluster.admin, name)):
+        note(f"User:{name} already has {counted(inherited, 'ACL')}: see streamctl acl list User:{name}")
 
 
 @user.command("set-password")
@@ -124,6 +129,17 @@ def delete(invocation: Invocation, /, *, name: str, yes: bool, dry_run: bool) ->
     _report(invocation, name, f"{'Would delete' if dry_run else 'Deleted'} user {name}.")
     if left := sum(each.principal == f"User:{name}" for each in rules):
         note(f"To remove its {counted(left, 'ACL')} too: streamctl acl remove User:{name} --all")
+
+
+async def _count_rules(admin: Admin, name: str) -> int:
+    """The user has been created by now, so a failure is only a warning."""
+    from streamkeep import StreamkeepError
+
+    try:
+        return sum(each.principal == f"User:{name}" for each in await admin.list_acls())
+    except StreamkeepError as error:
+        note(f"warning: cannot tell whether User:{name} already has ACLs: {error.message or error}")
+        return 0
 
 
 def _password(name: str, file: BinaryIO | None, variable: str | None) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -24,8 +24,11 @@ from streamctl.escaping import escape_text
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
 from streamkeep import Admin, Client
+from streamkeep._topics.denials import is_surely_denied
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
 from streamkeep.security import Token
+from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE
+from streamkeep_proto.v1.authorization_pb2 import CheckAccessRequest
 from streamkeep_services.web.audit import Audit, Call
 from streamkeep_services.web.front import Front
 
@@ -218,10 +221,10 @@ class Visit:
         if not session.is_personal:
             return snapshot
         if session.scope_time_s != snapshot.time_s:
-            session.scope, session.scope_time_s = await self._scope(), snapshot.time_s
+            session.scope, session.scope_time_s = await self._scope(snapshot), snapshot.time_s
         return snapshot.within(session.scope)
 
-    async def _scope(self) -> Scope:
+    async def _scope(self, snapshot: Snapshot) -> Scope:
         admin = self.cluster.admin
         topics = {topic.name for topic in await admin.list_topics()}
         try:
@@ -231,11 +234,23 @@ class Visit:
         except StreamkeepError as error:
             self.notes.append(f"the groups cannot be listed: {error.message}")
             groups = set()
+        return Scope(topics, groups, cluster=await self._may_describe_cluster(snapshot))
+
+    async def _may_describe_cluster(self, snapshot: Snapshot) -> bool:
+        """The console asks first if it can, since a denial for each snapshot would fill the audit log."""
+        who = self.session.identity
+        attempt = CheckAccessRequest(
+            principal=who.principal, groups=who.groups, operation=DESCRIBE, resource_type=CLUSTER
+        )
+        if snapshot.quorum.cluster_id and not self.session.scope.cluster:
+            with suppress(StreamkeepError):  # The user's own attempt will tell.
+                if await is_surely_denied(self.console.cluster.client, attempt):
+                    return False
         try:
-            await admin.describe_quorum()
+            await self.cluster.admin.describe_quorum()
         except AuthorizationFailedError:
-            return Scope(topics, groups)
-        return Scope(topics, groups, cluster=True)
+            return False
+        return True
 
     def render(self, template: str, /, **values: Any) -> str:
         session = self.request.state.session

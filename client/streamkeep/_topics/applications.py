@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
+from streamkeep._topics.denials import is_surely_unreadable
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import overrides_in
 from streamkeep.topic_partition import TopicPartition
@@ -107,13 +108,25 @@ async def read_from(client: Client, topic: str) -> Rows:
         return {}
 
 
+async def read_as_operator(client: Client, topic: str) -> Rows:
+    """Like `read_from`, for those who may describe the cluster. Their role's limits are then no denial."""
+    try:
+        is_denied = await is_surely_unreadable(client, topic)
+    except StreamkeepError:  # The attempt will tell.
+        is_denied = False
+    if not is_denied:
+        return await read_from(client, topic)
+    _logger.warning("cannot tell which topics %s names: this principal has no read access to it", topic)
+    return {}
+
+
 async def untiered_own_topics(client: Client, admin: ClusterAdmin) -> list[str]:
     """Return the untiered topics of the registry, Streams, Connect, queues and links with no `tier` set."""
     topics = {it.name: it for it in await admin.describe_topics() if it.mirror.state not in MIRROR_STATES}
     wanted = {name for name, each in topics.items() if not each.internal and _is_left_off(each)}
     if not wanted:
         return []
-    own, read = {SCHEMAS_TOPIC, CONNECT_TOPIC, CONNECT_OFFSETS_TOPIC}, partial(read_from, client)
+    own, read = {SCHEMAS_TOPIC, CONNECT_TOPIC, CONNECT_OFFSETS_TOPIC}, partial(read_as_operator, client)
     own.update(each for each in topics if each.endswith(DIVERGED_SUFFIX))
     own.update(*(each.state | each.outputs for each in await find_applications(topics, read)))
     own.update(each.dead_letters for each in await find_connectors(topics, read))

@@ -12,6 +12,7 @@ from streamkeep._topics.applications import (
     Rows,
     find_applications,
     find_connectors,
+    read_as_operator,
     read_from,
 )
 from streamkeep.backup import findings
@@ -31,7 +32,8 @@ async def divided_by_backup(
     client: Client, selected: Collection[str], left_out: Collection[str], point: RestorePoint
 ) -> list[str]:
     """Return a warning for everything that belongs with the selected topics, but is left out."""
-    found = await find_applications({*selected, *left_out}, partial(read_from, client)) if left_out else []
+    read = partial(read_as_operator, client)
+    found = await find_applications({*selected, *left_out}, read) if left_out else []
     others = await without_unused_registry(client, set(left_out))
     return messages(missing_companions(Selection(set(selected), others, found), point.groups, point.configs))
 

@@ -69,6 +69,14 @@ class Authorizer:
         self._indexes: dict[str, _Index] = {}
         self._cache: dict[tuple[str, str, str, str, str, frozenset[str]], Decision] = {}
 
+    @classmethod
+    def of(cls, rules: Iterable[Acl]) -> Authorizer:
+        """Return an authorizer for a list of rules, without super users."""
+        by_principal: dict[str, list[Acl]] = {}
+        for each in rules:
+            by_principal.setdefault(each.principal, []).append(each)
+        return cls(by_principal)
+
     def decide(  # noqa: PLR0917 - the parts of the cache's key
         self,
         principal: str,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from ipaddress import ip_network
 
@@ -86,10 +85,7 @@ def _narrowest_name(*rules: Acl) -> str:
 
 
 def _from_any_host(rules: Iterable[Acl]) -> Authorizer:
-    by_principal = defaultdict(list)
-    for each in rules:
-        by_principal[each.principal].append(each._replace(host=WILDCARD))
-    return Authorizer(by_principal)
+    return Authorizer.of(each._replace(host=WILDCARD) for each in rules)
 
 
 def widening_warnings(removed: Iterable[Acl], staying: Collection[Acl]) -> list[str]:

@@ -20,6 +20,7 @@ from streamkeep import Acl, Quota, blocking
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry
 from tests.integration.authorization.rpcs import DOCUMENT
 from tests.support.cli.conforming import faults
+from tests.support.source import ROOT
 
 pytestmark = pytest.mark.process
 
@@ -210,3 +211,15 @@ def test_a_quota_by_client_id_applies_to_that_id_alone(cluster, admin, environme
 def test_a_dump_of_the_metadata_log_leaves_verifiers_out():
     entry = MetadataEntry(records=[{"user": {"name": "ann", "iterations": 4096, "stored_key": b"secret"}}])
     assert list(record_lines(SimpleNamespace(entry=entry))) == ['user { name: "ann" iterations: 4096 }']
+
+
+def test_commands_say_what_a_new_user_inherits_and_what_a_rule_leaves_open(as_admin):
+    assert "already has" not in as_admin("user create ann --new-password-file -").stderr
+    as_admin("acl add 'User:*' --operation read --topic '*'")
+    assert "--topic '*'" in as_admin("acl add User:bob --deny --operation all --cluster").stderr
+    assert "already has 1 ACL" in as_admin("user create bob --new-password-file -").stderr
+    manual = (ROOT / "docs/operations/security.md").read_text()
+    as_admin(re.search(r"`streamctl (acl add User:NAME .*)`", manual)[1])
+    as_admin("acl check User:NAME describe --topic any", 1)
+    assert "on topic '*'` widens access" in as_admin("acl remove User:NAME --all --dry-run").stderr
+    assert "warning" not in as_admin("acl remove 'User:*' --all").stderr

@@ -3,10 +3,12 @@
 import json
 
 from streamctl.cluster import Cluster
+from streamctl.commands.acl.consequences import consequences
 from streamctl.commands.acl.roles import role_acls
 from streamctl.reports.dead_letter_access import access_notices
 from streamctl.reports.problems import faults
-from streamkeep import Admin
+from streamkeep import Acl, Admin
+from streamkeep._topics.applications import read_as_operator
 from streamkeep.connect.control.log import open_control
 from streamkeep.connect.control.operations import register
 from streamkeep.connect.settings.definition import Definition
@@ -67,3 +69,26 @@ async def test_queues_connectors_and_applications_are_reported_too(world):
 
     await world.allow("mail", "read topic secret")
     assert await told(world) == ({}, [])
+
+
+@simulated()
+async def test_removing_a_right_that_dead_letters_are_written_with_gives_a_warning(world):
+    await prepare(world)
+    await world.allow("ann", f"write topic {TOPIC}", "read topic orders", "read topic secret")
+    await alter(world, "ann", NAMED | COPIES)
+    cluster, rules = Cluster(world.client_of("admin"), world.admin, print), await world.admin.list_acls()
+    warned = {each.name: await consequences(cluster, rules, [each]) for each in rules}
+    assert {name for name, warnings in warned.items() if warnings} == {TOPIC, "orders"}
+    assert "share group work will stop, as they use the rights of User:ann" in warned[TOPIC][0]
+
+
+@simulated()
+async def test_an_operators_backup_looks_for_connectors_without_a_denial(world):
+    await world.admin.create_topic("__connect", partitions=1)
+    await (await world.producer("admin")).send_and_wait("__connect", b"value", key=b"key")
+    await world.allow("op", "alter cluster", "describe topic *")
+    assert await read_as_operator(world.client_of("op"), "__connect") == {}
+    assert await world.audited(world.brokers[1], "authorization") == []
+    await world.admin.add_acls([Acl("User:op", "read", "topic", "__connect", host="10.0.0.1")])
+    await world.sleep(1)
+    assert await read_as_operator(world.client_of("op"), "__connect") == {b"key": b"value"}

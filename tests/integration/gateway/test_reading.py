@@ -15,6 +15,17 @@ from tests.integration.gateway.clients import events, fails, gateway_of, receive
 from tests.support.waiting import eventually
 
 
+async def test_the_openapi_document_has_the_defaults_of_start(gateway):
+    paths = (await gateway.http.get("/openapi.json")).json()["paths"]
+    defaults = {
+        path.rpartition("/")[2]: each["schema"]["default"]
+        for path, methods in paths.items()
+        for each in methods.get("get", {}).get("parameters", ())
+        if each["name"] == "start"
+    }
+    assert defaults == {"records": "earliest", "events": "latest"}
+
+
 async def test_pages_return_every_record_once_and_fit_the_openapi_document(cluster, gateway):
     topic = cluster.topic(partitions=3)
     for partition in range(3):

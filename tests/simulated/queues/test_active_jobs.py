@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import timedelta
+from unittest.mock import Mock
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -248,5 +249,18 @@ def test_a_queue_that_is_beyond_the_limit_or_deleted_has_no_value(monkeypatch):
         for name in "qr":
             await world.admin.delete_queue(name)
         assert [reported(world, kind, name) for name in "qr" for kind in ("active", "later")] == [[]] * 4
+
+    on_cluster(story)
+
+
+def test_a_broker_warns_once_that_it_leaves_queues_out(monkeypatch):
+    monkeypatch.setattr(queue_metrics, "MAX_QUEUES", 1)
+    monkeypatch.setattr(queue_metrics, "_logger", logger := Mock())
+
+    async def story(world):
+        for count, name in enumerate("qrs"):
+            await world.admin.create_queue(name, "t")
+            reported(world)
+            assert logger.warning.call_count == min(count, 1)
 
     on_cluster(story)

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 _RULES_PER_REQUEST = 1_000
 _RESOURCE_OPTIONS = "--topic, --group, --transactional-id, --subject or --cluster"
+_EVERY_RESOURCE = "--topic '*' --group '*' --transactional-id '*' --subject '*'"
 
 
 def _resource_options(function: F) -> F:
@@ -128,6 +129,8 @@ def add(invocation: Invocation, /, *, dry_run: bool, **selection: Any) -> None:
     _show(invocation, rules)
     existing = f"; {len(rules) - len(added)} already existed" if len(added) < len(rules) else ""
     note(f"{'Would add' if dry_run else 'Added'} {counted(len(added), 'rule')}{existing}.")
+    if [(each.deny, each.operation, each.resource_type) for each in rules] == [(True, "all", "cluster")]:
+        note(f"This rule covers no topic or group. To deny everything, add: {_EVERY_RESOURCE}")
 
 
 @acl.command()
@@ -146,21 +149,21 @@ def remove(
     If one of them does not exist, the others are removed and the exit code is 3. Removing a role keeps
     the right to read the schemas of a topic that the principal may still read or write.
     """
+    from streamctl.commands.acl.consequences import consequences
     from streamctl.commands.acl.roles import concerns_registry
     from streamctl.connection import ask
 
     if everything and any(value and value != "*" for value in selection.values()):
         raise click.UsageError("--all takes no other options that select rules")
     named = [] if everything else _rules(principal=principal, **selection)
-    own = [
-        each
-        for each in ask(invocation, lambda cluster: cluster.admin.list_acls())
-        if each.principal == principal
-    ]
+    rules = ask(invocation, lambda cluster: cluster.admin.list_acls())
+    own = [each for each in rules if each.principal == principal]
     found = [each for each in own if everything or each in named]
     if selection["role"] and any(each.resource_type == "topic" for each in named):
         found = _without_shared(found, own, selection["subject"])
     if found:
+        for warning in ask(invocation, lambda cluster: consequences(cluster, rules, found)):
+            note(f"warning: {warning}")
         if not dry_run:
             confirm_change(invocation, f"Remove {counted(len(found), 'rule')} of {principal}?", yes=yes)
         ask(invocation, lambda cluster: _remove_all(cluster.admin, found, dry_run=dry_run))
