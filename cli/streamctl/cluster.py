@@ -20,6 +20,8 @@ class Cluster:
     admin: Admin
     warn: Callable[[str], None]
     """A callback that warns the user that a result is incomplete, as when a leader does not respond."""
+    sees_servers: bool = True
+    """False if the user is known not to be allowed to describe the cluster. Asking would audit a denial."""
 
     async def topic(self, name: str) -> TopicInfo:
         """Describe a topic. Raises CommandError, suggesting a similar name, if it does not exist."""

@@ -125,7 +125,10 @@ class Visit:
 
         The cluster authorizes every call made through it.
         """
-        return replace(self.session.cluster or self.request.state.cluster, warn=self.notes.append)
+        session = self.session
+        sees_servers = session.scope_time_s is None or session.scope.cluster
+        cluster = session.cluster or self.request.state.cluster
+        return replace(cluster, warn=self.notes.append, sees_servers=sees_servers)
 
     @asynccontextmanager
     async def outlasting_token(self) -> AsyncIterator[None]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep_common.authorization.terms import ANY_PRINCIPAL, READ, TOPIC, WILDCARD
+from streamkeep_common.authorization.terms import ANY_PRINCIPAL, NOT_ENFORCED, READ, TOPIC, WILDCARD
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import CHECK_ACCESS
 from streamkeep_proto.v1.authorization_pb2 import CheckAccessRequest, CheckAccessResponse
@@ -25,7 +25,7 @@ async def decision_on(client: Client, attempt: CheckAccessRequest) -> CheckAcces
 async def is_surely_denied(client: Client, attempt: CheckAccessRequest) -> bool:
     """Return whether the attempt would be denied from any address. Needs `describe` on the cluster."""
     decision = await decision_on(client, attempt)
-    if decision.allowed or decision.warnings:  # One of them says that the ACLs are not enforced.
+    if decision.allowed or NOT_ENFORCED in decision.warnings:
         return False
     # A client does not know under which address the servers see it.
     names = {attempt.principal, *attempt.groups, ANY_PRINCIPAL}

@@ -40,3 +40,6 @@ MAX_RESOURCE_NAME = 249
 MAX_PRINCIPAL = 512
 MAX_GROUPS_BYTES = 24_000
 """The most that the principals of one caller's groups may add up to. A broker forwards them in a header."""
+
+NOT_ENFORCED = "ACLs are not enforced until the servers run with authorizer=acl"
+"""The warning by which clients recognize a cluster without an authorizer. Released servers send it too."""

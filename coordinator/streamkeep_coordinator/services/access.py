@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from streamkeep_common import methods
 from streamkeep_common.authorization.authorizer import Authorizer
-from streamkeep_common.authorization.terms import ANY_PRINCIPAL, GROUP_PREFIX, SUBJECT
+from streamkeep_common.authorization.terms import ANY_PRINCIPAL, GROUP_PREFIX, NOT_ENFORCED, SUBJECT
 from streamkeep_common.authorization.validation import check_attempt
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.image import Acl, ClusterImage
@@ -50,7 +50,6 @@ from streamkeep_proto.v1.authorization_pb2 import (
 
 ACLS_PER_PAGE = 2_000
 
-_NOT_ENFORCED = "ACLs are not enforced until the servers run with authorizer=acl"
 
 _logger = logging.getLogger(__name__)
 
@@ -63,7 +62,7 @@ class AccessService:
         self._reads = reads
         self._settings = settings
         self._super_users = settings.super_users
-        self._warnings = [_NOT_ENFORCED] if settings.authorizer == "off" else []
+        self._warnings = [NOT_ENFORCED] if settings.authorizer == "off" else []
 
     def service(self) -> Service:
         unary: dict[UnaryMethod[Any, Any], UnaryHandler] = {

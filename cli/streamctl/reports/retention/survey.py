@@ -169,8 +169,10 @@ async def _offset_retention_ms(cluster: Cluster, readers: Sequence[Reader]) -> i
     if not idle_ms:
         return None
     alive = [each.broker_id for each in (await cluster.admin.describe_cluster()).brokers if not each.fenced]
-    answers = await cluster.admin.describe_settings_of_brokers(alive)
-    limits_ms = [int(each["offset_retention_ms"].value) for each in answers.succeeded.values()]
+    answers = (
+        (await cluster.admin.describe_settings_of_brokers(alive)).succeeded if cluster.sees_servers else {}
+    )
+    limits_ms = [int(each["offset_retention_ms"].value) for each in answers.values()]
     usual_ms = int(BROKER_SETTINGS["offset_retention_ms"].default or 0)
     if not limits_ms and idle_ms >= usual_ms * WARNING_RATIO:
         cluster.warn("The expiry of offsets was not checked, because the brokers' settings cannot be read.")
