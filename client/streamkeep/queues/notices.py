@@ -112,7 +112,7 @@ class Notices:
         if self._may_warn("limit"):
             _logger.warning(
                 "queue '%s' has too many unfinished jobs, so it reads no new ones until some finish, even if "
-                "they are due now; give jobs that are due much later a topic of their own",
+                "they are due now; give jobs that are retried or postponed for long a queue of their own",
                 self._queue,
             )
 
