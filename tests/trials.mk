@@ -66,8 +66,8 @@ compaction: setup ## A compacted topic under updates and kills, compared with a 
 queues: setup ## Work queues while workers, hosts and leaders are killed (SCALE, ONLY)
 	$(BIN)/python -m tests.trials.queues $(or $(SCALE),1) $(ONLY)
 
-later-jobs: setup ## Jobs with due times, through kills of workers and hosts and a switchover (JOBS, DURATION)
-	$(BIN)/python -m tests.trials.later_jobs $(or $(JOBS),50000) $(or $(DURATION),180)
+later-jobs: setup ## Jobs with due times, through kills of workers and hosts, a switchover and a restore (JOBS, DURATION)
+	$(BIN)/python -m tests.trials.later_jobs $(or $(JOBS),1000000) $(or $(DURATION),300)
 
 autoscaling: setup ## The programs and queries of deploy/keda, while hosts are killed; needs Prometheus
 	$(BIN)/python -m tests.trials.autoscaling

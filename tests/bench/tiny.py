@@ -50,6 +50,7 @@ SIZES = {
     "bench.registry": ("", {}),
     "bench.rounds": ("", {}),
     "bench.scale.__main__": ("--size 0.002 groups", {}),
+    "bench.schedule": ("--jobs 6000 --rounds 1", {"BURST": 10_000, "WATCH_S": 1}),
     "bench.share_groups": (
         "--records 3000 --rounds 1 --peers none",
         {"MAX_WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},

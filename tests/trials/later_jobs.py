@@ -1,9 +1,10 @@
-"""`make trial NAME=later-jobs`: jobs with due times, through kills and a switchover.
+"""`make trial NAME=later-jobs`: jobs with due times, through kills, a switchover and a restore.
 
     python -m tests.trials.later_jobs JOBS SECONDS
 
-The jobs are due at random times within SECONDS, and jobs without a due time are sent all the while. Workers
-and the queue's host are killed with -9 in the east, everything moves to the west, and they are killed there.
+The jobs are due at random times within SECONDS, and jobs without a due time are sent all the while. The queue
+starts in the east, is switched over to the west, and is restored from the west's backup in the north. In each
+cluster, workers and the queue's host are killed with -9.
 """
 
 import asyncio
@@ -12,21 +13,25 @@ import os
 import random
 import signal
 import sys
+from collections import Counter
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from statistics import median
 
-from streamkeep import Producer, QueueConsumer
+from streamkeep import Admin, Producer, QueueConsumer
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
+from tests.support.cli.program import STREAMCTL
+from tests.support.processes.cluster import Cluster
 from tests.trials.mirroring.regions import caught_up, run_trial, two_regions
 
 NAME = "jobs"
 WORKERS = 3
-LEAD_S = 10
+LEAD_S = 20
 """How long after the start the first job is due."""
-PATIENCE_S = 600
+SENT_AT_ONCE = 1_000
+PATIENCE_S = 900
 
 rng = random.Random(1)
 
@@ -50,19 +55,29 @@ async def work(bootstrap, path):
 class Region:
     """The workers and the steady sender of one cluster."""
 
-    def __init__(self, name, cluster, admin, log):
-        self.name, self.cluster, self.admin, self.log = name, cluster, admin, log
+    def __init__(self, name, cluster, admin, checks):
+        self.name, self.cluster, self.admin, self.checks = name, cluster, admin, checks
         self.sent, self.workers, self._is_stopping = set(), [], False
+        self.logs = {}
+        """The file of each worker that has been started."""
+
+    async def streamctl(self, *words):
+        process = await asyncio.create_subprocess_exec(*STREAMCTL, *words, "-b", self.cluster.bootstrap)
+        assert await process.wait() == 0, f"{words} failed"
+
+    async def enable_bucket(self):
+        (bucket := self.cluster.folder / "bucket").mkdir()
+        await self.streamctl("tier", "enable", bucket.as_uri())
+        return bucket.as_uri()
 
     @asynccontextmanager
-    async def running(self, *, drains=False):
+    async def running(self):
         self.workers = [await self._start_worker() for _ in range(WORKERS)]
         await self.until(lambda info: len(info.members) == WORKERS)
         sending = asyncio.create_task(self._send_steadily())
         try:
-            yield
-            await self._stop_sending(sending)
-            await self.until(lambda info: not (drains and info.waiting + info.leased))
+            yield sending
+            await self.stop_sending(sending)
         finally:
             await cancel_and_wait(sending)
             for each in self.workers:
@@ -70,15 +85,19 @@ class Region:
                     each.terminate()
             await asyncio.gather(*(each.wait() for each in self.workers))
 
-    async def _stop_sending(self, sending):
+    async def stop_sending(self, sending):
         self._is_stopping = True
         await sending
         await asyncio.sleep(1)  # The host hears of new records with a delay.
         await self.until(lambda info: not (info.backlog or info.is_incomplete))
 
-    def _start_worker(self):
-        arguments = "worker", self.cluster.bootstrap, self.log
-        return asyncio.create_subprocess_exec(sys.executable, "-m", __spec__.name, *arguments)
+    async def _start_worker(self):
+        log = self.cluster.folder / f"runs-{len(self.logs)}"
+        log.touch()
+        arguments = "worker", self.cluster.bootstrap, log
+        worker = await asyncio.create_subprocess_exec(sys.executable, "-m", __spec__.name, *arguments)
+        self.logs[worker] = log
+        return worker
 
     async def _send_steadily(self):
         async with Producer(self.cluster.bootstrap) as producer:
@@ -95,6 +114,9 @@ class Region:
         return info
 
     async def kill_workers_and_host(self):
+        """Kill them once another thousand jobs have finished, so that the schedule is running."""
+        before = await self.admin.describe_queue(NAME)
+        await self.until(lambda info: info.acknowledged > before.acknowledged + 1_000 or not info.waiting)
         for number in rng.sample(range(WORKERS), 2):
             self.workers[number].kill()
             await self.workers[number].wait()
@@ -104,70 +126,105 @@ class Region:
         await asyncio.sleep(1)
         await self.cluster.start(host)
         await self.admin.wait_until_in_sync(OFFSETS_TOPIC, NAME, timeout_ms=PATIENCE_S * 1_000)
-        return await self.until(lambda info: len(info.members) == WORKERS)
+        info = await self.until(lambda info: len(info.members) == WORKERS)
+        self.checks.note(f"killed two workers and the host in the {self.name}; {info.waiting:,} jobs wait")
+
+    async def expect_counts_of(self, before, how):
+        after = await self.admin.describe_queue(NAME)
+        self.checks.expect(
+            after.waiting == before.waiting + before.leased > 0 and after.acknowledged == before.acknowledged,
+            f"{how} with {after.waiting:,} waiting and {after.acknowledged:,} acknowledged jobs",
+        )
+
+    def runs(self):
+        """Yield each run's job, due time and time, and whether its worker lived to acknowledge it."""
+        for worker, log in self.logs.items():
+            for name, due_s, ran_s in map(str.split, log.read_text().splitlines()):
+                yield name, float(due_s), float(ran_s), worker.returncode == 0
 
 
 async def send_later_jobs(bootstrap, count, span_s):
-    times_s = [round(now_s() + LEAD_S + rng.random() * span_s, 2) for _ in range(count)]
+    start_s = now_s() + LEAD_S
     async with Producer(bootstrap) as producer:
-        values = [f"later-{number} {time_s}".encode() for number, time_s in enumerate(times_s)]
-        await (
-            await producer.send_many(
-                NAME, values, due=[datetime.fromtimestamp(each, UTC) for each in times_s]
-            )
-        )
+        for first in range(0, count, SENT_AT_ONCE):
+            numbers = range(first, min(count, first + SENT_AT_ONCE))
+            times_s = [round(start_s + rng.random() * span_s, 2) for _ in numbers]
+            values = [b"later-%d %.2f" % each for each in zip(numbers, times_s, strict=True)]
+            due = [datetime.fromtimestamp(each, UTC) for each in times_s]
+            await (await producer.send_many(NAME, values, due=due))
 
 
-def judge(checks, log, count, plain):
-    runs = [(name, float(due), float(ran)) for name, due, ran in map(str.split, log.read_text().splitlines())]
-    first = {name: (due_s, ran_s) for name, due_s, ran_s in reversed(runs)}
-    later = {f"later-{number}" for number in range(count)}
-    missing, early = len(later - first.keys()), sum(ran_s < due_s for _, due_s, ran_s in runs)
-    checks.expect(not (missing or early), f"{count:,} jobs with due times: {missing} missing, {early} early")
-    last_due_s = max(first[each][0] for each in later & first.keys())
-    meanwhile = sum(first[each][1] < last_due_s for each in plain & first.keys())
-    checks.expect(
-        meanwhile and plain <= first.keys(),
-        f"{len(plain):,} jobs without: {len(plain - first.keys())} missing, {meanwhile:,} ran meanwhile",
+def judge(checks, regions, count):
+    waits_s, acknowledged, tally = {}, set(), Counter()
+    for region in regions:
+        finished = set()
+        for name, due_s, ran_s, is_acknowledged in region.runs():
+            waits_s[name] = min(waits_s.get(name, ran_s - due_s), ran_s - due_s)
+            tally.update(runs=1, early=ran_s < due_s, again=name in acknowledged)
+            if is_acknowledged:
+                finished.add(name)
+        acknowledged |= finished
+    later, plain = (
+        {f"later-{number}" for number in range(count)},
+        {name for each in regions for name in each.sent},
     )
-    checks.note(f"{len(runs) - len(first)} runs were repetitions")
+    missing, early = len(later - waits_s.keys()), tally["early"]
+    checks.expect(not (missing or early), f"{count:,} jobs with due times: {missing} missing, {early} early")
+    checks.expect(
+        plain <= waits_s.keys(), f"{len(plain):,} jobs without: {len(plain - waits_s.keys())} missing"
+    )
+    checks.expect(not tally["again"], f"{tally['again']} jobs that finished before a copy ran again after it")
+    checks.note(f"{tally['runs'] - len(waits_s)} runs were repetitions after kills")
     for kind, names in (("with", later), ("without", plain)):
-        waits_s = sorted(first[each][1] - first[each][0] for each in names & first.keys())
+        found_s = sorted(waits_s[each] for each in names & waits_s.keys())
         checks.note(
-            f"lateness {kind} a due time: median {median(waits_s):.2f} s, at most {waits_s[-1]:.1f} s"
+            f"lateness {kind} a due time: median {median(found_s):.2f} s, at most {found_s[-1]:.1f} s"
         )
+
+
+async def in_east_and_west(regions, east, west, count, span_s):
+    """Return the URL of the west's backup, and the queue's description at that time."""
+    _, url = await east.enable_bucket(), await west.enable_bucket()
+    await east.streamctl("topic", "create", NAME, "--partitions", "3", "--set", f"retain_for={NAME}")
+    await east.admin.create_queue(NAME, NAME)
+    await regions.link.start()
+    async with east.running():
+        await send_later_jobs(east.cluster.bootstrap, count, span_s)
+        for _ in range(2):
+            await east.kill_workers_and_host()
+    await caught_up(west.admin, [NAME])
+    report = await regions.command("switchover", regions.link.file)
+    east.checks.expect(not report["warnings"], f"the switchover's warnings: {report['warnings']}")
+    await west.expect_counts_of(await east.admin.describe_queue(NAME), "switched over")
+    await regions.link.close()
+    await east.cluster.close()
+    await west.streamctl("cluster", "defaults", "--set", "tier=on", "--yes")
+    async with west.running():
+        await west.kill_workers_and_host()
+    await west.streamctl("backup", "create")
+    return url, await west.admin.describe_queue(NAME)
 
 
 async def trial(folder, checks, count, span_s):
-    log = folder / "runs"
     async with two_regions(folder, ["*"], 3) as regions:
-        east = Region("east", regions.east, regions.east_admin, log)
-        west = Region("west", regions.west, regions.west_admin, log)
-        await east.admin.create_topic(NAME, partitions=3, replication_factor=3)
-        await east.admin.create_queue(NAME, NAME)
-        await regions.link.start()
-        async with east.running():
-            await send_later_jobs(east.cluster.bootstrap, count, span_s)
-            for _ in range(2):
-                info = await east.kill_workers_and_host()
-                checks.note(f"killed two workers and the host in the east; {info.waiting:,} jobs wait")
-        await caught_up(west.admin, [NAME])
-        report = await regions.command("switchover", regions.link.file)
-        before, after = [await each.admin.describe_queue(NAME) for each in (east, west)]
+        east = Region("east", regions.east, regions.east_admin, checks)
+        west = Region("west", regions.west, regions.west_admin, checks)
+        url, backed_up = await in_east_and_west(regions, east, west, count, span_s)
+    (folder / "north").mkdir()
+    async with Cluster(folder / "north", brokers=3) as cluster, Admin(cluster.bootstrap) as admin:
+        north = Region("north", cluster, admin, checks)
+        await north.streamctl("backup", "restore", url, "--yes")
+        await north.expect_counts_of(backed_up, "restored")
+        async with north.running() as sending:
+            await north.kill_workers_and_host()
+            await north.stop_sending(sending)
+            info = await north.until(lambda info: not info.waiting + info.leased)
+        total = count + sum(len(each.sent) for each in (east, west, north))
         checks.expect(
-            after.waiting and after.acknowledged == before.acknowledged and not report["warnings"],
-            f"switched over with {after.waiting:,} waiting and {after.acknowledged:,} acknowledged jobs",
+            info.acknowledged == total,
+            f"{info.acknowledged:,} acknowledgements for {total:,} jobs; {info.dead} dead",
         )
-        async with west.running(drains=True):
-            info = await west.kill_workers_and_host()
-            checks.note(f"killed two workers and the host in the west; {info.waiting:,} jobs wait")
-            await west.until(lambda info: info.acknowledged >= count and not info.next_due_ms)
-        info, plain = await west.admin.describe_queue(NAME), east.sent | west.sent
-        checks.expect(
-            info.acknowledged == count + len(plain),
-            f"{info.acknowledged:,} acknowledgements for {count + len(plain):,} jobs; {info.dead} dead",
-        )
-    judge(checks, log, count, plain)
+    judge(checks, (east, west, north), count)
 
 
 if __name__ == "__main__":
