@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from importlib.machinery import BuiltinImporter
 from importlib.util import module_from_spec
@@ -24,11 +23,6 @@ def _own_time_module() -> ModuleType:
 _TIME = _own_time_module()
 real_monotonic: Callable[[], float] = _TIME.monotonic
 real_time: Callable[[], float] = _TIME.time
-
-
-def frozen_behind_s() -> float:
-    """Return how far the time that libraries see is behind the real one."""
-    return real_time() - time.time()  # noqa: TID251 - it measures the patch
 
 
 def keep_ticking(loop: Loop) -> Loop:

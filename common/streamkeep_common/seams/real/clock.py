@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from streamkeep_common.frozen_clocks import real_monotonic
+from streamkeep_common.frozen_clocks import real_monotonic, real_time
 
 
 class RealClock:
@@ -21,3 +21,8 @@ class RealClock:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+
+def frozen_behind_s() -> float:
+    """Return how far the time that libraries see is behind the real one."""
+    return real_time() - time.time()  # noqa: TID251 - it measures the patch

@@ -18,11 +18,11 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
-from streamkeep_common.frozen_clocks import frozen_behind_s
 from streamkeep_common.seams.failures import NO_LOOKUP, NOT_CONNECTED
 from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
+from streamkeep_common.seams.real.clock import frozen_behind_s
 from streamkeep_common.seams.real.network_read import End, Reader
 from streamkeep_common.seams.real.network_wire import CLIENT_OPTIONS, status_of
 from streamkeep_common.seams.redialing import CLOSED, OnFailure, RedialingChannel
