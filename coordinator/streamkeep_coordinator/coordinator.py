@@ -157,7 +157,13 @@ class Coordinator:
         listeners = self._listener = Listeners(self._registry)
         services = self._services(images, controller, quorum, active_tasks)
         services.append(
-            settings_service(COORDINATOR_SETTINGS, settings, self._origins, listeners.tls_problems)
+            settings_service(
+                COORDINATOR_SETTINGS,
+                settings,
+                self._origins,
+                listeners.tls_problems,
+                listeners.admission.shortages,
+            )
         )
         await self._listen(listeners, services, images, quorum)
         self._export_metrics(images, quorum, active_tasks)

@@ -241,8 +241,9 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
 
     Notices also name topics with fewer replicas than a new one gets, readers whose unread records or offsets
     have used half of their retention, and readers that keep records beyond it. JSON lists all such readers,
-    and text the ten nearest to a loss and the ten that keep most. Others name who may read dead letters, but
-    not the topic that they copy.
+    and text the ten nearest to a loss and the ten that keep most. Others name who fills a limit on
+    connections, the largest topics of a low disk, and who may read dead letters but not the topic that they
+    copy.
 
     \b
     streamctl cluster health || send-alert

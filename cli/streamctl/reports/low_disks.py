@@ -23,8 +23,8 @@ def low_disks(dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]) -> Iterato
             is_full = each.state == LogDirState.READ_ONLY
             is_low = is_full or room_bytes < LOW_RATIO * each.total_bytes
             if is_low and (largest := _largest_topics(each)):
-                room = f"has room for only {size_text(room_bytes)} more"
-                text = f"{'is full' if is_full else room}; its largest topics are {largest}"
+                room = f"low on space, with {size_text(room_bytes)} left"
+                text = f"{'full' if is_full else room}; its largest topics are {largest}"
                 yield Notice("log-dir", f"{number}:{each.path}", text)
 
 

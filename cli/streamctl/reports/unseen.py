@@ -36,11 +36,15 @@ async def unseen_problems(
     }
     roles = [role for role, (_, ids) in asked.items() if ids]
     answers = await asyncio.gather(*(ask(ids) for ask, ids in asked.values() if ids))
-    files = [each for role, found in zip(roles, answers, strict=True) for each in of_files(role, found)]
+    of_servers = [
+        each
+        for role, found in zip(roles, answers, strict=True)
+        for each in (*of_files(role, found), *of_connections(role, found))
+    ]
     factors = [each.get("default_replication_factor") for it in answers for each in it.succeeded.values()]
     default = min((int(each.value) for each in factors if each is not None), default=1)
     few = few_replicas(described.brokers, topics, default)
-    return [*of_counts(described, topics), *await doubt_problems(cluster, described), *files, *few]
+    return [*of_counts(described, topics), *await doubt_problems(cluster, described), *of_servers, *few]
 
 
 def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -> Iterator[Problem]:
@@ -77,3 +81,12 @@ def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> It
                     f"has unusable TLS files ({each.name}): {each.problem}; replace them, without a restart"
                 )
                 yield Notice(role, str(number), text)
+
+
+def of_connections(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:
+    """Yield a notice for each limit on connections that a server is near, with who holds the most."""
+    for number, settings in servers.items():
+        if not isinstance(settings, StreamkeepError):
+            yield from (
+                Notice(role, str(number), each.shortage) for each in settings.values() if each.shortage
+            )

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from streamkeep_common.access.caller import Caller, Refusal
-from streamkeep_common.authorization.terms import CLUSTER
+from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS
 from streamkeep_common.errors import to_proto
 from streamkeep_common.seams import RpcError, Status, StreamMethod, UnaryMethod
 
@@ -64,6 +64,16 @@ def on_cluster(operation: str) -> Guard:
     return whole_call(lambda caller, _: caller.check(operation, CLUSTER))
 
 
+async def _describe_process_settings(caller: Caller, request: Any, proceed: Proceed) -> Any:
+    """A shortage names a principal, which only those may learn who may describe the cluster."""
+    require(caller.check(DESCRIBE_CONFIGS, CLUSTER))
+    response = await proceed(request)
+    if not caller.may(DESCRIBE, CLUSTER):
+        for setting in response.settings:
+            setting.shortage = ""
+    return response
+
+
 def _check_broker(caller: Caller, _request: object) -> Refusal:
     return None if caller.info.is_broker else caller.refuse("only brokers may call this RPC")
 
@@ -72,6 +82,7 @@ def _check_coordinator(caller: Caller, _request: object) -> Refusal:
     return None if caller.info.is_coordinator else caller.refuse("only coordinators may call this RPC")
 
 
+PROCESS_SETTINGS = Rule(_describe_process_settings)
 BROKERS_ONLY = Rule(whole_call(_check_broker), between_servers=True)
 COORDINATORS_ONLY = Rule(whole_call(_check_coordinator), between_servers=True)
 NO_RULE = Rule(whole_call(lambda caller, _: caller.refuse("this RPC has no access rule")))

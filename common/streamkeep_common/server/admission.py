@@ -17,9 +17,11 @@ NEARLY_FULL: Final = 0.9
 """The part of a limit from which its largest holder is named. The alert has the same threshold."""
 WARNING_INTERVAL_S: Final = 60.0
 
-_MIN_OWN_DESCRIPTORS: Final = 48
-_MIN_PENDING_DESCRIPTORS: Final = 32
-_MIN_RESERVE_DESCRIPTORS: Final = 40
+_MIN_OWN_DESCRIPTORS: Final = 32
+_MIN_PENDING_DESCRIPTORS: Final = 16
+_MIN_USABLE_DESCRIPTORS: Final = 96
+_MIN_RESERVE_DESCRIPTORS: Final = 56
+"""Half of it lets another principal start a producer, a consumer and an admin client."""
 
 _logger = logging.getLogger(__name__)
 
@@ -57,7 +59,8 @@ def descriptor_share(open_file_limit: int, log_files: int) -> FairShare:
     The rest is for its other files, the connections that it opens, and those that have yet to authenticate.
     """
     own = log_files + max(_MIN_OWN_DESCRIPTORS, open_file_limit // 8)
-    usable = max(open_file_limit - own - _pending_descriptors(open_file_limit), open_file_limit // 4)
+    least = min(_MIN_USABLE_DESCRIPTORS, open_file_limit // 2)
+    usable = max(open_file_limit - own - _pending_descriptors(open_file_limit), least)
     reserve = min(max(_MIN_RESERVE_DESCRIPTORS, usable // 16), usable // 2)
     return FairShare(usable - reserve, reserve)
 
@@ -119,7 +122,7 @@ class Admission:
     def spare_descriptors(self) -> int:
         """Return how many file descriptors the connections that have yet to authenticate may use now."""
         share = self._descriptors.share
-        return self._pending_descriptors + max(share.limit - share.total, 0)
+        return self._pending_descriptors + max(share.limit + share.reserve - share.total, 0)
 
     def shortages(self) -> dict[str, str]:
         """Describe the limits that are nearly or wholly used, by the setting with the listener's address."""

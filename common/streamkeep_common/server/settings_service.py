@@ -34,11 +34,13 @@ def settings_service(
     settings: NumberedSettings,
     origins: Mapping[str, Origin],
     problems: Callable[[], Mapping[str, str]] = dict,
+    shortages: Callable[[], Mapping[str, str]] = dict,
 ) -> Service:
     """Return the service that reports this process's settings and the source of each.
 
     `settings` holds the parsed values of `table`. They are read at startup, but the files that they name may
-    change. `problems` returns why one of those cannot be used now, by the name of its setting.
+    change. `problems` returns why one of those cannot be used now, by the name of its setting, and
+    `shortages` the limits on connections that a listener is near.
     """
     answer = DescribeProcessSettingsResponse(
         role=table.scope,
@@ -58,11 +60,12 @@ def settings_service(
     async def describe(
         _request: DescribeProcessSettingsRequest, _info: CallInfo
     ) -> DescribeProcessSettingsResponse:
-        found = problems()
+        found, short = problems(), shortages()
         current = DescribeProcessSettingsResponse()
         current.CopyFrom(answer)
         for each in current.settings:
             each.problem = found.get(each.name, "")
+            each.shortage = short.get(each.name, "")
         return current
 
     return Service(SETTINGS_SERVICE, {DESCRIBE_PROCESS_SETTINGS: describe}, {})

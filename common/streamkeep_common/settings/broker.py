@@ -330,8 +330,8 @@ BROKER_SETTINGS = SettingsTable(
             "kafka_max_connections",
             Integer(1, 1_000_000),
             "10000",
-            "A Kafka listener closes new connections while it has this many, or a quarter of the open file "
-            "limit if that is lower. Connections that have yet to authenticate have a separate limit.",
+            "With this many authenticated connections, or a quarter of the open file limit if that is lower, "
+            "a Kafka listener refuses the principal with the most. Others share a small reserve.",
         ),
         *SERVER_SECURITY,
         *AUTHORIZATION,

@@ -10,6 +10,7 @@ from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import (
     BROKERS_ONLY,
     COORDINATORS_ONLY,
+    PROCESS_SETTINGS,
     Proceed,
     Rule,
     Rules,
@@ -256,7 +257,7 @@ COORDINATOR_RULES: Rules = {
     methods.FIND_TRANSACTION_HOSTS: Rule(_find_transaction_hosts),
     methods.DESCRIBE_FEATURES: _DESCRIBE_CLUSTER,
     methods.DESCRIBE_QUORUM: _DESCRIBE_CLUSTER,
-    methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE_CONFIGS)),
+    methods.DESCRIBE_PROCESS_SETTINGS: PROCESS_SETTINGS,
     methods.LIST_USERS: _DESCRIBE_CLUSTER,
     methods.LIST_ACLS: _DESCRIBE_CLUSTER,
     methods.LIST_QUOTAS: Rule(on_cluster(DESCRIBE_CONFIGS)),

@@ -64,4 +64,4 @@ def test_connections_leave_descriptors_for_the_log_files_and_more(limit):
     files = min(1_000, limit // 2)
     share = descriptor_share(limit, files)
     assert 32 <= share.reserve <= share.limit
-    assert share.limit + share.reserve + files <= limit - max(64, limit // 8)
+    assert share.limit + share.reserve + files <= limit - limit // 8
