@@ -90,6 +90,14 @@ async def test_a_restarted_link_keeps_exactly_the_pieces_of_its_last_point(regio
     assert state.pieces.keys() == {each.digest for each in needed}
 
 
+@in_two_regions
+async def test_a_failover_counts_the_jobs_at_risk_if_workers_keep_it_from_loading_the_whole_state(regions):
+    config, _ = await mirrored(regions)
+    await regions.sleep(3)
+    async with QueueConsumer(regions.west.client, "jobs", queue="q"):
+        assert AT_RISK in str((await regions.operate(fail_over, config)).warnings)
+
+
 def old_source():
     return patch.object(restore_points, "Wanted", lambda plain_bytes, _: export.Wanted(plain_bytes, 0))
 

@@ -196,6 +196,8 @@ class _Copy:
             await (self._restore if group.HasField("queue_state") else self._commit)(group, current)
         except GroupNotEmptyError:
             self.result.active.append(group.group)
+            if group.HasField("packed_queue"):  # Its workers have the partial state that a link gives it.
+                self.result.partial_queues[group.group] = group.finished_jobs
             if group.HasField("queue") or any(_is_behind(each, current) for each in group.topics):
                 self.result.behind.append(group.group)
         except StreamkeepError as error:
