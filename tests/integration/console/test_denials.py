@@ -5,7 +5,7 @@ import json
 import pytest
 
 from streamctl.commands.acl.roles import role_acls
-from streamkeep import Acl
+from streamkeep import Acl, blocking, testing
 from tests.support.console import Visitor, running_console, wait_until
 from tests.support.kafka.secured import secured_cluster
 
@@ -40,3 +40,14 @@ def test_a_team_member_is_denied_only_what_they_ask_for(tmp_path):
             assert visitor.get("/access").status == 403
         wait_until(lambda: "ListAcls" in denied())
         assert denied() == ["ListAcls"]
+
+
+def test_removing_a_rule_that_denies_says_if_that_widens_access():
+    with testing.Cluster(secure=True) as cluster, blocking.Admin(cluster.bootstrap, tls=cluster.tls) as admin:
+        admin.create_user("admin", "password")
+        admin.add_acls([Acl("User:*", "read", "topic", "*"), Acl("User:a", "read", "topic", "t", deny=True)])
+        with running_console(cluster.bootstrap, cluster.tls, login=True, public_url=ORIGIN) as running:
+            visitor = Visitor(ORIGIN, running.console.port)
+            visitor.enter(visitor.post("/login", user="admin", password="password"))
+            visitor.post("/access/remove?principal=User:a&operation=read&resource_type=topic&name=t&deny=1")
+            assert "widens access" in visitor.get("/access").text

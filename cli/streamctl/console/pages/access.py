@@ -12,6 +12,7 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.access import acls_table, quotas_table
 from streamkeep import Acl
+from streamkeep_common.authorization.exposure import widening_warnings
 from streamkeep_common.authorization.terms import CLUSTER, OPERATIONS
 from streamkeep_common.authorization.validation import check_acl, check_attempt
 
@@ -56,9 +57,11 @@ async def add(visit: Visit) -> Done:
 @section.action("/access/remove")
 async def remove(visit: Visit) -> Done:
     acl = _acl(visit)
+    others = set(await visit.cluster.admin.list_acls()) - {acl} if acl.deny else set()
     if not await visit.cluster.admin.remove_acls([acl]):
         raise CommandError(f"there is no rule `{acl}`", ExitCode.NOT_FOUND)
-    return Done(f"Removed the rule: {acl}.", section.path)
+    warnings = "".join(f" Warning: {each}." for each in widening_warnings([acl], others))
+    return Done(f"Removed the rule: {acl}.{warnings}", section.path)
 
 
 def _acl(visit: Visit) -> Acl:
