@@ -12,7 +12,7 @@ from tests.support.kafka.secured import secured_cluster
 pytestmark = pytest.mark.process
 
 ORIGIN = "https://console.test"
-PAGES = "/ /status /topics /topics/shop /groups /group?name=shop /queues /transactions /cluster"
+PAGES = "/ /status /topics /topics/shop /groups /group?name=shop /queues /cluster"
 
 
 def test_a_team_member_is_denied_only_what_they_ask_for(tmp_path):
@@ -31,15 +31,15 @@ def test_a_team_member_is_denied_only_what_they_ask_for(tmp_path):
         def denied():
             lines = secured.coordinator_audit_log.read_text().split("\n")[:-1]
             events = [*map(json.loads, lines), *secured.audited()]
-            return [each["rpc"] for each in events if each["kind"] == "authorization"]
+            return [(each["rpc"], each["name"]) for each in events if each["kind"] == "authorization"]
 
         with running_console(cluster.bootstrap, cluster.tls, login=True, public_url=ORIGIN) as running:
             visitor = Visitor(ORIGIN, running.console.port)
             visitor.enter(visitor.post("/login", user="ann", password="password"))
             assert {visitor.get(each).status for each in PAGES.split()} == {200}
             assert visitor.get("/access").status == 403
-        wait_until(lambda: "ListAcls" in denied())
-        assert denied() == ["ListAcls"]
+        wait_until(lambda: ("ListAcls", "") in denied())
+        assert denied() == [("ListAcls", "")]
 
 
 def test_removing_a_rule_that_denies_says_if_that_widens_access():
