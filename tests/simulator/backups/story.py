@@ -15,11 +15,13 @@ from pathlib import Path
 from streamctl.cluster import Cluster
 from streamctl.commands.topic.applying import apply_topics
 from streamctl.commands.topic.changes import NewTopic
-from streamkeep import Consumer, Producer
+from streamkeep import Consumer, Producer, TopicPartition
 from streamkeep.backup import BackupError, apply_retention, create_backup, restore_backup, verify_backup
 from streamkeep.errors import InvalidReplicationFactorError, StreamkeepError
+from streamkeep_common.records import decode_batch
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_coordinator.storage.force import recover_by_force
+from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.simulator.backups.world import few_partitions, started
 from tests.simulator.bucket import BucketFaults
 from tests.simulator.recovery.copies import restore, take_copy
@@ -31,12 +33,14 @@ EXACT = "a backup restores its point exactly"
 COMPLETES = "a backup completes while records are being deleted"
 KEPT = "a restore deletes nothing until the operator applies the retention"
 RESUMES = "applications resume in a restored cluster"
+ERASED = "a new backup omits the values that compaction has removed"
 REQUIRED = (
     *("restore killed", "backup killed", "broker killed", "recovered", "disks restored", "object lost"),
-    "rows stored",
+    *("rows stored", "erased"),
 )
 FAULTS = BucketFaults(failure=0.05, lost_response=0.05, late=0.03, slow=0.03, late_s=1.0)
 KEYS = 3
+LEAVER = b"leaver"
 OLD_MS = 3_600_000
 TOPICS = ("log", "scratch", "table")
 
@@ -172,12 +176,28 @@ async def check_records(world, ledger, before):
             [(it, ledger.offsets[it][at]) for it in numbers],
         )
         require(found == wanted, EXACT, f"log-{at} has {found} instead of {wanted}")
-    table = {int(each.key): int(each.value) for each in (await west.records("table"))[0]}
+    table = {
+        int(each.key): int(each.value) for each in (await west.records("table"))[0] if each.key != LEAVER
+    }
     require(table == {each % KEYS: each for each in numbers}, EXACT, f"the table is {table} after {last}")
     if last:
         scratch = [int(each.value) for each in (await west.records("scratch"))[0]]
         require(scratch[-1:] == [last], EXACT, f"scratch has {scratch} after {last}")
         require(await west.offset("log") == last, EXACT, f"the group is not at {last}")
+
+
+async def check_erasure(world):
+    """Let compaction remove a row that is in the bucket, and look for it in a new backup."""
+    await world.east.write("table", [b"-2", None], keys=[LEAVER] * 2)
+    await world.back_up(wait_s=40)
+    while any(each.value == b"-2" for each in (await world.east.records("table"))[0]):
+        await world.sleep(0.5)
+    backup = await world.archive().find((await world.back_up(wait_s=40)).name)
+    for piece in await backup.pieces(TopicPartition("table", 0)):
+        frames = b"".join(each.frames for each in (await backup.read(piece)).chunks)
+        for batch in (each for each in LogSegment.FromString(frames).batches if each.record_count):
+            require(b"-2" not in decode_batch(batch).values, ERASED, f"{piece.name} has the erased value")
+    world.simulation.note("erased")
 
 
 async def check_resumption(world, ledger):
@@ -232,10 +252,14 @@ async def check_retention(world):
 
 async def story(simulation):
     rng, ledger = simulation.rng("story"), Ledger()
-    async with started(simulation, brokers=rng.choice([1, 1, 3])) as world:
+    erases = simulation.rng("erasure").random() < 0.5  # backups then upload the table afresh
+    settings = {"compaction_check_ms": "200ms"} if erases else {}
+    async with started(simulation, brokers=rng.choice([1, 1, 3]), **settings) as world:
         await world.create_topic("log")
         await world.create_topic("scratch", 1)
-        await world.create_topic("table", 1, cleanup_policy="compact")
+        await world.create_topic(
+            "table", 1, cleanup_policy="compact", max_compaction_lag_ms=100 if erases else -1
+        )
         await world.create_topic("old", 1, retention_ms=OLD_MS)
         await world.east.write("old", [b"old"] * 3)
         world.bucket.faults = FAULTS
@@ -248,6 +272,8 @@ async def story(simulation):
         for backup, _ in backups:
             problems = (await verify_backup(world.archive(), backup.name)).problems
             require(not problems, EXACT, str(problems))
+        if erases:
+            await check_erasure(world)
         if rng.random() < 0.5:
             world.bucket.heal()
             await have_an_accident(world, rng)

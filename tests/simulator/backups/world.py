@@ -61,9 +61,9 @@ def few_partitions():
 
 
 @asynccontextmanager
-async def started(simulation, *, brokers=1):
+async def started(simulation, *, brokers=1, **settings):
     bucket = SimBucket(simulation.rng("bucket"))
-    settings = {"retention_check_ms": "500ms"}
+    settings = {"retention_check_ms": "500ms", **settings}
     clusters = [
         WholeCluster(simulation, brokers=brokers, prefix=each, broker_settings=settings)
         for each in ("east-", "west-")

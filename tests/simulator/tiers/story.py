@@ -12,7 +12,7 @@ from tests.simulator.bucket import ALL_FAULTS
 from tests.simulator.retention import readers
 from tests.simulator.seed_run import Result, run_story
 from tests.simulator.tiers.faults import ServerFaults
-from tests.simulator.tiers.judge import HANDS_OFF, NO_WAIT, SAME
+from tests.simulator.tiers.judge import ERASED, HANDS_OFF, NO_WAIT, SAME
 from tests.simulator.tiers.world import COMPACTED, TIERED, TiersWorld, shortened
 from tests.simulator.violation import require
 
@@ -24,7 +24,7 @@ REQUIRED = (
     *readers.REQUIRED,
     *("released", "swept", "aborted batch uploaded", "reread", "records deleted", "expired", "follower read"),
     *("killed", "power cut", "disk replaced", "paused", "cut off", "coordinator killed"),
-    *("bucket stalled", "bucket down", "tier off"),
+    *("bucket stalled", "bucket down", "tier off", "erased"),
     *("coordinator recovered", "disks restored", "rebuilt", "adopted", "ignored", "object lost"),
 )
 """Over a hundred seeds none of these may be zero."""
@@ -34,6 +34,7 @@ class Story(ServerFaults):
     def __init__(self, world):
         super().__init__(world)
         self.is_over = self.has_recovered = False
+        self.erases = world.simulation.rng("erasure").random() < 0.5
         self.first_kept = 0
         """The first offset of events-0 that no repair has given up."""
 
@@ -41,7 +42,7 @@ class Story(ServerFaults):
         world = self.world
         await world.create("events", partitions=2, local_retention_bytes=self.rng.choice(("0", "6000")))
         await world.create("expiring", retention_bytes="9000")
-        await world.create("table", **COMPACTED)
+        await world.create("table", **COMPACTED, max_compaction_lag_ms="2s" if self.erases else "-1")
         await world.create("doomed")
         await world.write("doomed", 60)
         reading = readers.Readers(world)
@@ -51,6 +52,8 @@ class Story(ServerFaults):
         await asyncio.gather(*clients, self.trouble())
         await reading.finish()
         await world.admin.delete_topics([readers.ORDERS, readers.TABLE])
+        if self.erases:
+            await self.until_erased()
         await self.judge()
         await self.rng.choice((self.recover, self.recover, self.lose_objects))()
         await self.write_some()
@@ -213,6 +216,19 @@ class Story(ServerFaults):
                 "everything is uploaded",
                 named,
             )
+
+    async def until_erased(self):
+        """Wait until the pointer has each key only once. The check for orphans covers the older objects."""
+        world = self.world
+
+        def keys():
+            return [
+                key for key, _ in world.judge.uploaded(world.image, world.image.topic("table"), 0).values()
+            ]
+
+        await self.until_uploaded()
+        await world.until(lambda: len(found := keys()) == len(set(found)), ERASED, keys)
+        self.note("erased")
 
     async def judge(self):
         world = self.world
