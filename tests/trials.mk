@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues later-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network
+	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -41,6 +41,9 @@ disks: setup ## Power cuts, I/O errors, late mounts and full disks on ext4 and X
 backup: setup ## Restore Streams, a queue and the SQL sink from MinIO after all data is lost; needs micromamba (RECORDS)
 	tests/connectors/servers.sh
 	$(BIN)/python -m tests.trials.backup $(RECORDS)
+
+erasure: setup ## Follow "Erasing a person's data", and search every file and object for the erased bytes
+	$(BIN)/python -m tests.trials.erasure
 
 # ONLY is alone, careless or pairs. PART is a share such as 2/8. CHECKOUT is another checkout after `make setup`.
 drills: setup ## A shop that uses every feature, through every procedure (ONLY, PAIRS_OF, PART, STEPS, SEED, BROKERS, CHECKOUT)

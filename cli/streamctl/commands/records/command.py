@@ -103,9 +103,9 @@ def delete(
     streamctl records delete flights:0 --before 1000
     streamctl records delete test --before end                  all of them
 
-    Deleted records become unreadable immediately. Disk space is freed when a whole segment has been deleted.
-    The reported counts are numbers of offsets, so a partition that is compacted or has transactions may lose
-    fewer records.
+    Deleted records become unreadable immediately, but their bytes stay on disk until their whole segment has
+    been deleted. The reported counts are numbers of offsets, so a partition that is compacted or has
+    transactions may lose fewer records.
     """
     from streamctl.commands.records.deletion import (
         apply_deletions,
