@@ -16,7 +16,6 @@ from streamkeep_common.seams.running_time import RunningClock
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics, event_loop_lag
 from streamkeep_common.server.readiness import readiness
-from streamkeep_common.server.settings_service import settings_service
 from streamkeep_common.settings import COORDINATOR_SETTINGS, CoordinatorSettings, Origin
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.controller import Controller
@@ -156,15 +155,7 @@ class Coordinator:
         )
         listeners = self._listener = Listeners(self._registry)
         services = self._services(images, controller, quorum, active_tasks)
-        services.append(
-            settings_service(
-                COORDINATOR_SETTINGS,
-                settings,
-                self._origins,
-                listeners.tls_problems,
-                listeners.admission.shortages,
-            )
-        )
+        services.append(listeners.settings_service(COORDINATOR_SETTINGS, settings, self._origins))
         await self._listen(listeners, services, images, quorum)
         self._export_metrics(images, quorum, active_tasks)
         quorum.start(machine, controller.execute, self._initial_members(found))

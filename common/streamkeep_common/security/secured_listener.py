@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
-from streamkeep_common.fair_share import SERVERS
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import (
@@ -34,16 +33,22 @@ from streamkeep_common.seams.tls.pending import PendingConnections
 from streamkeep_common.security import server_calls
 from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.security.authenticator import Authenticator
+from streamkeep_common.security.fair_share import SERVERS
 from streamkeep_common.security.identity import Identity, RefusedError
 from streamkeep_common.security.passwords import LoginStream
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.settings.listeners import ListenerSettings
 
-if TYPE_CHECKING:
-    from streamkeep_common.server.admission import Admission
-
 MAX_PENDING: Final = 2_048
 """The maximum number of unauthenticated connections per listener."""
+
+
+class Room(Protocol):
+    """Decides which connections a server has room for; see `server.admission`."""
+
+    def admit(self, listener: str, principal: str, descriptors: int) -> Callable[[], None]: ...
+
+    def spare_descriptors(self) -> int: ...
 
 
 class SecuredListener:
@@ -60,7 +65,7 @@ class SecuredListener:
         *,
         cluster_id: Callable[[], str],
         on_failure: Callable[[str], None] = lambda _: None,
-        admission: Admission | None = None,
+        admission: Room | None = None,
     ) -> None:
         self.contexts: TlsContexts | None = None
         """The listener's TLS contexts. `start` sets them if the listener serves TLS."""

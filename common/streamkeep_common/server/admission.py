@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from streamkeep_common.fair_share import FairShare
 from streamkeep_common.seams import RpcError, Status
+from streamkeep_common.security.fair_share import FairShare
 from streamkeep_common.server.metrics import Metrics
 
 NEARLY_FULL: Final = 0.9

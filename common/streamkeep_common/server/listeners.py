@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Final
 
@@ -20,6 +20,8 @@ from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.server.admission import Admission
 from streamkeep_common.server.listener_view import ListenerView
 from streamkeep_common.server.metrics import Metrics
+from streamkeep_common.server.settings_service import NumberedSettings, settings_service
+from streamkeep_common.settings import Origin, SettingsTable
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
 from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
@@ -59,6 +61,12 @@ class Listeners:
             for name, contexts in self._tls_files.items()
             if (reason := contexts.rejection())
         }
+
+    def settings_service(
+        self, table: SettingsTable, settings: NumberedSettings, origins: Mapping[str, Origin]
+    ) -> Service:
+        """Return the service that reports the server's settings, with what ails these listeners."""
+        return settings_service(table, settings, origins, self.tls_problems, self.admission.shortages)
 
     async def start(
         self,

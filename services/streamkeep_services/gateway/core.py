@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from typing import Any, TypeVar
 
 from streamkeep import Client, Delivery
-from streamkeep_common.fair_share import FairShare
 from streamkeep_common.seams.network import ANONYMOUS
+from streamkeep_common.security.fair_share import FairShare
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_common.topics import check_topic_name
 from streamkeep_services.gateway.callers import Caller

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from streamkeep_common.fair_share import SERVERS, FairShare
+from streamkeep_common.security.fair_share import SERVERS, FairShare
 from streamkeep_common.server.admission import descriptor_share
 
 
