@@ -5,7 +5,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b
 
 from google.protobuf.message import DecodeError
@@ -14,7 +14,7 @@ from streamkeep_common.errors import InvalidBatchError
 from streamkeep_common.limits import ID_BYTES, MAX_BATCH_BYTES
 from streamkeep_common.records.codecs import Codec, compress, decompress
 from streamkeep_proto.v1.queues_pb2 import QueueChange
-from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, QueuePiece
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, QueuePiece, RestorePoint
 
 MAX_QUEUE_BYTES = MAX_BATCH_BYTES
 """No queue has a larger state, because its host stores a snapshot of it in one batch."""
@@ -54,6 +54,18 @@ def join(pieces: Iterable[QueuePiece]) -> QueueChange:
 def pieces_in(groups: Iterable[GroupPoint]) -> Iterator[QueuePiece]:
     """Yield the pieces of all packed queues among these groups."""
     return (piece for group in groups for piece in group.packed_queue.pieces)
+
+
+def with_pieces(point: RestorePoint, pieces: Mapping[bytes, bytes]) -> RestorePoint:
+    """Return a copy of `point` whose pieces have their data. A packed state that lacks any is left out."""
+    filled = RestorePoint()
+    filled.CopyFrom(point)
+    for group in filled.groups:
+        for piece in group.packed_queue.pieces:
+            piece.data = piece.data or pieces.get(piece.digest, b"")
+        if not all(each.data for each in group.packed_queue.pieces):
+            group.ClearField("packed_queue")
+    return filled
 
 
 def _add_histories(change: QueueChange) -> None:

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from streamkeep.mirror.progress.queue_states import StoredPieces, jobs_at_risk, partial_queues, with_pieces
+from streamkeep.mirror.progress.queue_states import StoredPieces, jobs_at_risk, partial_queues
 from streamkeep_broker.groups.queues.portable import Packer, freeze, importing
 from streamkeep_broker.groups.queues.state import (
     FINISHED,
@@ -16,7 +16,7 @@ from streamkeep_broker.groups.queues.state import (
     Range,
     encode,
 )
-from streamkeep_common.packed_queues import join, pack
+from streamkeep_common.packed_queues import join, pack, with_pieces
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, QueuePiece, RestorePoint

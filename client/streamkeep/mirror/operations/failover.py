@@ -49,7 +49,6 @@ from streamkeep.mirror.operations.truncation import (
     plan_promotion,
 )
 from streamkeep.mirror.progress.points import partitions_in, partitions_of, point_of_partition
-from streamkeep.mirror.progress.queue_states import with_pieces
 from streamkeep.mirror.progress.state import (
     AHEAD,
     USED,
@@ -64,6 +63,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
 from streamkeep_common.findings import Finding
 from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.packed_queues import with_pieces
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable

@@ -18,18 +18,6 @@ Pieces = Mapping[bytes, bytes]
 """The data of pieces, by digest."""
 
 
-def with_pieces(point: RestorePoint, pieces: Pieces) -> RestorePoint:
-    """Return a copy of `point` whose pieces have their data. A packed state that lacks any is left out."""
-    filled = RestorePoint()
-    filled.CopyFrom(point)
-    for group in filled.groups:
-        for piece in group.packed_queue.pieces:
-            piece.data = piece.data or pieces.get(piece.digest, b"")
-        if not all(each.data for each in group.packed_queue.pieces):
-            group.ClearField("packed_queue")
-    return filled
-
-
 def needed_level(point: RestorePoint) -> int:
     """Return the feature level at which a cluster can load all the states in `point`."""
     return max((_needed_level(each) for each in point.groups), default=0)

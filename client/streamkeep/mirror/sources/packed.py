@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import ChainMap, deque
 from collections.abc import Awaitable, Callable
 
-from streamkeep.mirror.progress.queue_states import with_pieces
-from streamkeep_common.packed_queues import pieces_in
+from streamkeep_common.packed_queues import pieces_in, with_pieces
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
 
 MAX_CALLS = 10
