@@ -25,6 +25,7 @@ class Reader:
         "_readers",
         "cursor",
         "deferred_offset",
+        "directory",
         "error",
         "idle_as",
         "last_served",
@@ -35,6 +36,8 @@ class Reader:
     def __init__(self, readers: ConnectionReaders, partition: Partition) -> None:
         self._readers = readers
         self.partition = partition
+        self.directory = str(partition.log.path.parent)
+        """The log directory, as a key that is cheaper to look up than a path."""
         self.cursor = ReadCursor()
         self.deferred_offset: int | None = None
         """Where a batch is waiting for memory. Later requests do not read it again until there is some."""
