@@ -7,6 +7,8 @@ from tests.trials.drills.manual import DISASTER, RUNBOOK, UPGRADING, advice_in, 
 from tests.trials.drills.procedures import MIRRORING, PROCEDURES
 
 NEED_NO_DRILL = {
+    ("docs/operations/erasure.md", "Set a deadline"): "`make trial NAME=erasure` follows it",
+    ("docs/operations/erasure.md", "Erase"): "`make trial NAME=erasure` follows it",
     (RUNBOOK, "Starting and stopping"): "creates a cluster",
     (RUNBOOK, '"journal is damaged" when a broker starts after a crash'): "test_damaged_journal.py runs it",
     (RUNBOOK, "Taking topics from a mirror"): "test_taking_topics_back.py runs it",
