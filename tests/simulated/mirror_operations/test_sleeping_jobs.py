@@ -132,3 +132,18 @@ def test_spans_that_no_export_has_are_refused():
                 await restore(world, point, state)
 
     on_cluster(story)
+
+
+def test_successive_points_turn_only_the_spans_that_have_changed_into_ranges():
+    async def story(world):
+        await fill(world.client, "t")
+        first = await point_of(world, queue_state_bytes=16_384)
+        await world.send([b"now", b"later"], due=[None, timedelta(days=1)])
+        await work(world.client, "t", 1)
+        with patch.object(export, "sleepers_as_ranges", wraps=export.sleepers_as_ranges) as convert:
+            second = await point_of(world, queue_state_bytes=16_384)
+        *old, new = decode_rows(second.queue_state)
+        assert (old, new.start) == (list(decode_rows(first.queue_state)), 2 * JOBS + 1)
+        assert convert.call_count == 1
+
+    on_cluster(story)

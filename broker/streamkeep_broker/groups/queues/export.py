@@ -13,6 +13,8 @@ from streamkeep_broker.groups.queues.portable import (
     sleepers_as_ranges,
 )
 from streamkeep_broker.groups.queues.schedule import Schedule
+from streamkeep_broker.groups.queues.spans import Span
+from streamkeep_broker.groups.queues.state import Range
 from streamkeep_common.errors import GroupLoadingError
 from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
 from streamkeep_common.seams import Clock
@@ -37,6 +39,7 @@ class Exporter:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._packer = Packer()
+        self._sleepers: dict[Span, list[Range]] = {}
         self._last: tuple[FrozenState, Wanted, GroupPoint] | None = None
         self._keep_until_s = 0.0
         self._indexing_since_s: float | None = None
@@ -64,7 +67,7 @@ class Exporter:
     def tick(self) -> None:
         """Free the last export if nobody has asked for another, because it keeps finished ranges alive."""
         if self._clock.monotonic() >= self._keep_until_s:
-            self._packer, self._last = Packer(), None
+            self._packer, self._sleepers, self._last = Packer(), {}, None
 
     async def _choose_forms(self, frozen: FrozenState, wanted: Wanted) -> GroupPoint:
         """Every reader gets the plain form. If that is partial or lacks the spans, those that can read it
@@ -72,7 +75,7 @@ class Exporter:
         """
         is_plain = not frozen.spans and could_fit(frozen, wanted.plain_bytes)
         pieces = await _pack(self._packer, frozen) if wanted.packed_bytes or is_plain else []
-        if frozen.spans and (awake := await _without_spans(frozen, wanted.plain_bytes)) is not None:
+        if frozen.spans and (awake := await self._without_spans(frozen, wanted.plain_bytes)) is not None:
             state, is_whole = plain_state(awake, await _pack(Packer(), awake), wanted.plain_bytes)
         else:
             state, is_whole = plain_state(frozen, pieces, wanted.plain_bytes)
@@ -86,6 +89,23 @@ class Exporter:
                 point.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=level))
         return point
 
+    async def _without_spans(self, frozen: FrozenState, max_bytes: int) -> FrozenState | None:
+        """Return the state with its sleeping jobs as ranges, unless they are unknown or cannot fit."""
+        if frozen.indexes is None:
+            return None
+        awake = frozen._replace(rows=list(frozen.rows), spans=[], indexes=None)
+        known, self._sleepers = self._sleepers, {}
+        for span in frozen.spans:
+            if (rows := known.get(span)) is None:
+                rows = sorted(sleepers_as_ranges(span.partition, frozen.indexes[span.id]))
+                await asyncio.sleep(0)
+            self._sleepers[span] = rows
+            awake.rows.extend(rows)
+            if not could_fit(awake, max_bytes):
+                return None
+        awake.rows.sort()
+        return awake
+
 
 async def _pack(packer: Packer, frozen: FrozenState) -> list[QueuePiece]:
     pieces = []
@@ -94,17 +114,3 @@ async def _pack(packer: Packer, frozen: FrozenState) -> list[QueuePiece]:
         if is_new:
             await asyncio.sleep(0)
     return pieces
-
-
-async def _without_spans(frozen: FrozenState, max_bytes: int) -> FrozenState | None:
-    """Return the state with its sleeping jobs as ranges, unless they are unknown or cannot fit."""
-    if frozen.indexes is None:
-        return None
-    awake = frozen._replace(rows=list(frozen.rows), spans=[], indexes=None)
-    for span in frozen.spans:
-        awake.rows.extend(sorted(sleepers_as_ranges(span.partition, frozen.indexes[span.id])))
-        if not could_fit(awake, max_bytes):
-            return None
-        await asyncio.sleep(0)
-    awake.rows.sort()
-    return awake
