@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 from datetime import timedelta
 from unittest.mock import patch
 
@@ -116,7 +117,7 @@ def test_the_committed_offset_stays_at_the_first_sleeping_job():
 
 
 @pytest.mark.parametrize(("loss", "count"), [("retention", "expired"), ("reset", "discarded")])
-def test_sleeping_jobs_that_are_dropped_are_counted(loss, count):
+def test_sleeping_jobs_that_are_dropped_are_counted(loss, count, caplog):
     async def story(world):
         await fall_asleep(world)
         if loss == "retention":
@@ -126,6 +127,7 @@ def test_sleeping_jobs_that_are_dropped_are_counted(loss, count):
         dropped = 25 if loss == "retention" else JOBS
         info = await world.described(lambda info: info.waiting == JOBS - dropped, within_s=20)
         assert (getattr(info, count), info.superseded) == (dropped, 0)
+        assert sum(map(int, re.findall(r"never finished (\d+) records", caplog.text))) == info.expired
         await run_the_rest(world, numbered(JOBS)[dropped:])
 
     on_cluster(story)

@@ -285,7 +285,9 @@ class HostedQueue:
         offers = dict.fromkeys(self.state.holders, Offer(capacity=1, room_bytes=0))
         for each, link in self.links.items():
             offers[each] = link.offer(is_ready=each in ready and each not in delays_s)
+        expired = self.state.header.expired  # Some deleted jobs are counted only by rereading.
         turn = self.dispatcher.lease(offers, self.reader, now_ms)
+        self._log_expired(self.state.header.expired - expired, self.definition.topic)
         for grant in turn.grants:  # Leases carry the answer, because one message costs less than two.
             answers.pop(grant.member_id, None)
         responses = [*answers.values(), *self._leases(turn)]
