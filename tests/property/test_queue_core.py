@@ -425,6 +425,18 @@ def test_many_waiting_records_are_removed_in_a_few_rows(remove, step, most_rows)
     assert len(state.change().states) <= most_rows
 
 
+def test_a_turn_ends_before_scattered_due_records_have_decoded_many_batches():
+    log, state, size = Log(None), Journal().state, 1_000
+    log.misses = False
+    for start in range(0, 30 * size, size):
+        entries = dict.fromkeys(range(start, start + size), Entry(None, NOW_MS, 0))
+        log.frames[0].append(frame_of(start, start + size, entries))
+        state.put(Range(0, start, start + 1, WAITING))
+    state.set_cursor(0, Cursor(30 * size))
+    turn = Dispatcher(QueueDefinition(), state).lease({"a": Offer(100)}, log, NOW_MS)
+    assert turn.is_exhausted and len(turn.grants) * size <= 4 * Limits().turn_records
+
+
 def test_a_change_that_could_not_be_appended_stays_pending():
     def refuse(slot, value):
         raise OSError

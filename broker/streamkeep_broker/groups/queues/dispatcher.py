@@ -566,6 +566,7 @@ class Dispatcher:
 
     def _lease_again(self, turn: Turn, worker: Worker, frame: Frame, each: Range, count: int) -> None:
         """Lease up to `count` records from the start of a waiting range, unless compaction removed them."""
+        turn.records_left -= frame.records_to_decode // 4  # Scattered records may each need another batch.
         offsets = frame.offsets
         first, last = bisect_left(offsets, each.start), bisect_left(offsets, each.end)
         present = offsets[first] if first < last else min(each.end, frame.next_offset)

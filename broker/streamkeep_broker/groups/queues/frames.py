@@ -90,6 +90,9 @@ class DecodedFrames:
     def is_crowded(self) -> bool:
         return 2 * self.size_bytes > self._limit_bytes
 
+    def __contains__(self, frame: Frame) -> bool:
+        return frame in self._entries
+
     def get(self, frame: Frame) -> _Decoded:
         if (decoded := self._entries.get(frame)) is not None:
             self._entries.move_to_end(frame)
@@ -140,6 +143,11 @@ class Frame:
         if self._count == self.next_offset - self.base_offset:
             return range(self.base_offset, self.next_offset)
         return self._columns.offsets if self._count else ()
+
+    @property
+    def records_to_decode(self) -> int:
+        """How many records must be decoded before some of them can be sent alone."""
+        return 0 if self in self._decoded or self.decoded_bytes <= SMALL_FRAME_BYTES else self._count
 
     @property
     def keys(self) -> Sequence[int]:
