@@ -28,8 +28,8 @@ from tests.trials.mirroring.regions import caught_up, run_trial, two_regions
 
 NAME = "jobs"
 WORKERS = 3
-LEAD_S = 20
-"""How long after the start the first job is due."""
+LEAD_S = 45
+"""How long after the start the first job is due, by when most have been sent."""
 SENT_AT_ONCE = 1_000
 PATIENCE_S = 900
 
@@ -144,14 +144,17 @@ class Region:
 
 
 async def send_later_jobs(bootstrap, count, span_s):
-    start_s = now_s() + LEAD_S
+    start_s, sent = now_s() + LEAD_S, []
     async with Producer(bootstrap) as producer:
         for first in range(0, count, SENT_AT_ONCE):
             numbers = range(first, min(count, first + SENT_AT_ONCE))
             times_s = [round(start_s + rng.random() * span_s, 2) for _ in numbers]
             values = [b"later-%d %.2f" % each for each in zip(numbers, times_s, strict=True)]
             due = [datetime.fromtimestamp(each, UTC) for each in times_s]
-            await (await producer.send_many(NAME, values, due=due))
+            sent.append(await producer.send_many(NAME, values, due=due))
+            await asyncio.sleep(0)
+        for deliveries in sent:
+            await deliveries
 
 
 def judge(checks, regions, count):
@@ -188,8 +191,9 @@ async def in_east_and_west(regions, east, west, count, span_s):
     await east.streamctl("topic", "create", NAME, "--partitions", "3", "--set", f"retain_for={NAME}")
     await east.admin.create_queue(NAME, NAME)
     await regions.link.start()
+    await send_later_jobs(east.cluster.bootstrap, count, span_s)
     async with east.running():
-        await send_later_jobs(east.cluster.bootstrap, count, span_s)
+        await east.until(lambda info: info.waiting + info.acknowledged >= count)
         for _ in range(2):
             await east.kill_workers_and_host()
     await caught_up(west.admin, [NAME])
