@@ -16,7 +16,6 @@ import sys
 from collections import Counter
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
-from statistics import median
 
 from streamkeep import Admin, Producer, QueueConsumer
 from streamkeep_common.seams.real.clock import RealClock
@@ -125,8 +124,10 @@ class Region:
         await (host := self.cluster.brokers[partition.leader]).kill()
         await asyncio.sleep(1)
         await self.cluster.start(host)
+        await self.admin.pause_queue(NAME)  # On a slow machine, no jobs would be left for the next cluster.
         await self.admin.wait_until_in_sync(OFFSETS_TOPIC, NAME, timeout_ms=PATIENCE_S * 1_000)
         info = await self.until(lambda info: len(info.members) == WORKERS)
+        await self.admin.resume_queue(NAME)
         self.checks.note(f"killed two workers and the host in the {self.name}; {info.waiting:,} jobs wait")
 
     async def expect_counts_of(self, before, how):
@@ -158,11 +159,11 @@ async def send_later_jobs(bootstrap, count, span_s):
 
 
 def judge(checks, regions, count):
-    waits_s, acknowledged, tally = {}, set(), Counter()
+    seen, acknowledged, tally = set(), set(), Counter()
     for region in regions:
         finished = set()
         for name, due_s, ran_s, is_acknowledged in region.runs():
-            waits_s[name] = min(waits_s.get(name, ran_s - due_s), ran_s - due_s)
+            seen.add(name)
             tally.update(runs=1, early=ran_s < due_s, again=name in acknowledged)
             if is_acknowledged:
                 finished.add(name)
@@ -171,18 +172,11 @@ def judge(checks, regions, count):
         {f"later-{number}" for number in range(count)},
         {name for each in regions for name in each.sent},
     )
-    missing, early = len(later - waits_s.keys()), tally["early"]
+    missing, early = len(later - seen), tally["early"]
     checks.expect(not (missing or early), f"{count:,} jobs with due times: {missing} missing, {early} early")
-    checks.expect(
-        plain <= waits_s.keys(), f"{len(plain):,} jobs without: {len(plain - waits_s.keys())} missing"
-    )
+    checks.expect(plain <= seen, f"{len(plain):,} jobs without: {len(plain - seen)} missing")
     checks.expect(not tally["again"], f"{tally['again']} jobs that finished before a copy ran again after it")
-    checks.note(f"{tally['runs'] - len(waits_s)} runs were repetitions after kills")
-    for kind, names in (("with", later), ("without", plain)):
-        found_s = sorted(waits_s[each] for each in names & waits_s.keys())
-        checks.note(
-            f"lateness {kind} a due time: median {median(found_s):.2f} s, at most {found_s[-1]:.1f} s"
-        )
+    checks.note(f"{tally['runs'] - len(seen)} runs were repetitions after kills")
 
 
 async def in_east_and_west(regions, east, west, count, span_s):
