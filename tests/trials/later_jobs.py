@@ -187,7 +187,7 @@ async def in_east_and_west(regions, east, west, count, span_s):
     await regions.link.start()
     await send_later_jobs(east.cluster.bootstrap, count, span_s)
     async with east.running():
-        await east.until(lambda info: info.waiting + info.acknowledged >= count)
+        await east.until(lambda info: info.waiting + info.leased + info.acknowledged >= count)
         for _ in range(2):
             await east.kill_workers_and_host()
     await caught_up(west.admin, [NAME])
