@@ -26,8 +26,12 @@ real_time: Callable[[], float] = _TIME.time
 
 
 def keep_ticking(loop: Loop) -> Loop:
-    """Make one of asyncio's own loops follow the real clock from now on. Its timers keep their delays."""
-    if type(loop).__module__.startswith("asyncio.") and "time" not in vars(loop):
+    """Make one of asyncio's own loops follow the real clock from now on. Its timers keep their delays.
+
+    A loop that has been given a clock of its own keeps that.
+    """
+    is_usual = getattr(loop.time, "__module__", "") in ("asyncio.base_events", "freezegun.api")
+    if is_usual and type(loop).__module__.startswith("asyncio."):
         ahead_s = loop.time() - real_monotonic()
         vars(loop)["time"] = real_monotonic if abs(ahead_s) < 1 else lambda: real_monotonic() + ahead_s
     return loop
