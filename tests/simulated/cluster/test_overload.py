@@ -256,6 +256,7 @@ def test_a_broker_reports_overload_while_it_lasts():
         assert (await admin.describe_broker_load(2)).event_loop_lag_ms >= 100
         assert b"streamkeep_overloaded 1.0" in cluster.metrics[2].render()
         relieve(cluster)
+        await admin.describe_broker_load(2)  # It answers once its last slow pass, of seconds, has ended.
         await asyncio.sleep(7.0)
         assert await overloaded(admin) == []
 
