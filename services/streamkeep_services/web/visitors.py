@@ -17,6 +17,7 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import AuthenticationFailedError, UnsupportedFeatureError
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.network import ANONYMOUS
+from streamkeep_common.security.fair_share import FairShare
 from streamkeep_common.tasks import run_watched
 from streamkeep_services.web.refusals import RefusalError
 
@@ -55,7 +56,7 @@ class Visitor:
 
 
 class Visitors:
-    """At most `limit` visitors. One that nobody holds is closed when it is idle, or to make room."""
+    """The principals share `limit` visitors. One that nobody holds is closed when idle, or to make room."""
 
     def __init__(self, bootstrap: str, tls: Tls, clock: Clock, *, timeout_s: float, limit: int) -> None:
         self.tls = replace(tls, certificate_file=None, key_file=None)
@@ -63,8 +64,10 @@ class Visitors:
         self._bootstrap = bootstrap
         self._clock = clock
         self._timeout_ms = round(timeout_s * 1_000)
-        self._limit = limit
+        self._share = FairShare(limit)
         self._open: dict[Credentials, Visitor] = {}
+        self._counted_for: dict[Visitor, str] = {}
+        """The principal at the first login. The servers may map a token to another one later."""
         self._closing: set[asyncio.Task[None]] = set()
 
     async def identify(self, credentials: Credentials) -> Identity:
@@ -83,12 +86,13 @@ class Visitors:
     def hold(self, credentials: Credentials, identity: Identity, address: str) -> Iterator[Visitor]:
         """Keep a visitor open while the block runs. Raises RefusalError if there is no room for it."""
         if credentials not in self._open:
-            if not self._make_room():
+            if not self._make_room(identity.principal):
+                limit = self._share.limit
                 raise RefusalError(
                     HTTPStatus.SERVICE_UNAVAILABLE,
-                    f"{self._limit} other passwords or tokens are in use, which is the limit. Try again.",
+                    f"{limit} other passwords or tokens are in use, which is the limit. Try again.",
                 )
-            self._open[credentials] = Visitor(credentials, identity, self._client(credentials))
+            self._add(Visitor(credentials, identity, self._client(credentials)))
         visitor = self._open[credentials]
         visitor.address = address
         with self._holding(visitor):
@@ -112,10 +116,8 @@ class Visitors:
         async with AsyncExitStack() as unless_kept:
             client = await unless_kept.enter_async_context(self._client(credentials))
             identity = await self._who_is(client)
-            if credentials not in self._open and self._make_room():
-                self._open[credentials] = Visitor(
-                    credentials, identity, client, used_s=self._clock.monotonic()
-                )
+            if credentials not in self._open and self._make_room(identity.principal):
+                self._add(Visitor(credentials, identity, client, used_s=self._clock.monotonic()))
                 unless_kept.pop_all()
         return identity
 
@@ -132,10 +134,16 @@ class Visitors:
             )
         return Identity(who.principal, who.mechanism, frozenset(who.groups), who.expires_ms or math.inf)
 
-    def _make_room(self) -> bool:
-        if len(self._open) >= self._limit and (idle := [it for it in self._open.values() if not it.holds]):
+    def _make_room(self, principal: str) -> bool:
+        share = self._share
+        while share.total >= share.limit and (idle := [it for it in self._open.values() if not it.holds]):
             self._end(min(idle, key=lambda each: each.used_s))
-        return len(self._open) < self._limit
+        return share.admits(principal)
+
+    def _add(self, visitor: Visitor) -> None:
+        self._open[visitor.credentials] = visitor
+        self._counted_for[visitor] = visitor.identity.principal
+        self._share.take(visitor.identity.principal)
 
     @contextmanager
     def _holding(self, visitor: Visitor) -> Iterator[None]:
@@ -150,6 +158,7 @@ class Visitors:
     def _end(self, visitor: Visitor) -> None:
         if not visitor.ended.is_set():
             del self._open[visitor.credentials]
+            self._share.release(self._counted_for.pop(visitor))
             visitor.ended.set()
             self._close_if_done(visitor)
 

@@ -18,7 +18,7 @@ from streamkeep_services.web.visitors import IDLE_S, Identity, Visitors
 from tests.simulator.simulation import run_simulation
 
 CALL = Call("192.0.2.1", "GET /")
-ANN = Password("ann", "right")
+ANN, BOB = Password("ann", "right"), Password("bob", "right")
 
 
 class ScriptedVisitors(Visitors):
@@ -38,7 +38,8 @@ class ScriptedVisitors(Visitors):
         await asyncio.sleep(self.delay_s)
         if client.credentials not in self.valid:
             raise AuthenticationFailedError
-        return Identity("User:ann", "scram", expires_ms=self.expires_ms)
+        name = "bob" if client.credentials == BOB else "ann"
+        return Identity(f"User:{name}", "scram", expires_ms=self.expires_ms)
 
 
 def with_front(test):
@@ -92,6 +93,17 @@ async def test_an_open_stream_learns_that_its_credentials_were_revoked(front, cl
         await asyncio.wait_for(visitor.ended.wait(), RECHECK_INTERVAL_S + 1)
         assert await status(front, ANN) == 401
         assert cluster.clients == {visitor.client}
+
+
+@with_front
+async def test_one_principals_tokens_do_not_lock_out_another(front, cluster):
+    cluster.valid |= {Token("a"), Token("b"), BOB}
+    async with front.visit(ANN, CALL), front.visit(Token("a"), CALL):
+        async with front.visit(BOB, CALL):
+            assert await status(front, Token("b")) == 503
+        assert await status(front, Token("b")) == 503
+        assert await status(front, BOB) == 200
+    assert await status(front, Token("b")) == 200
 
 
 @with_front
