@@ -160,6 +160,16 @@ def lacks_descriptors() -> bool:
     return False
 
 
+def open_descriptors() -> int:
+    """Return how many files and connections this process has open. It needs Linux or macOS."""
+    try:
+        return len(os.listdir("/proc/self/fd" if IS_LINUX else "/dev/fd"))  # noqa: PTH208 (only counted)
+    except OSError as error:
+        if error.errno not in (errno.EMFILE, errno.ENFILE):
+            raise
+        return open_file_limit()
+
+
 def raise_open_file_limit() -> None:
     """Raise the soft limit on open files as far as the system allows."""
     if sys.platform != "win32":

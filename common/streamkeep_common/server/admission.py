@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamkeep_common.seams import RpcError, Status
+from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_common.security.fair_share import FairShare
 from streamkeep_common.server.metrics import Metrics
 
@@ -82,10 +83,11 @@ class Admission:
         )
         self._pending_descriptors = _pending_descriptors(open_file_limit)
         self._by_listener: dict[str, _Limit] = {}
+        self._open_file_limit = open_file_limit
+        self._count_open_files: Callable[[], int] | None = None
         self._used = metrics.gauge(
             "connection_limit_used_ratio",
-            "How much of a limit on authenticated and Kafka connections is in use. From 0.9, `principal` "
-            "names who holds the most.",
+            "How much of a limit on connections is in use. From 0.9, `principal` names who holds the most.",
             ["limit", "principal"],
         )
         metrics.before_render(self._export)
@@ -98,6 +100,13 @@ class Admission:
             unit=f"connections on listener {listener}",
             remedy="kafka_max_connections and the open file limit",
         )
+
+    def watch_open_files(self, count: Callable[[], int]) -> None:
+        """Also report when the process's open files, which `count` returns, are near their limit.
+
+        On a listener without TLS gRPC accepts the connections itself, so they are never passed to `admit`.
+        """
+        self._count_open_files = count
 
     def admit(self, listener: str, principal: str, descriptors: int = 1) -> Callable[[], None]:
         """Count a new connection, and return the function to call once when it has closed.
@@ -126,7 +135,15 @@ class Admission:
 
     def shortages(self) -> dict[str, str]:
         """Describe the limits that are nearly or wholly used, by the setting with the listener's address."""
-        return {each.setting: each.description() for each in self._limits() if each.is_nearly_full}
+        found = {each.setting: each.description() for each in self._limits() if each.is_nearly_full}
+        limit = self._open_file_limit
+        if self._count_open_files and (count := self._count_open_files()) >= NEARLY_FULL * limit:
+            found.setdefault(
+                self._descriptors.setting,
+                f"is near its open file limit of {limit}, with {count} open. Its listeners without TLS "
+                f"refuse nobody: look for clients of {ANONYMOUS} that leak connections, or raise the limit",
+            )
+        return found
 
     def _limits(self) -> list[_Limit]:
         return [self._descriptors, *self._by_listener.values()]
@@ -136,6 +153,10 @@ class Admission:
         for each in self._limits():
             principal = each.share.largest() if each.is_nearly_full else ""
             self._used.labels(each.name, principal).set(each.share.total / each.share.limit)
+        if self._count_open_files:
+            ratio = self._count_open_files() / self._open_file_limit
+            is_theirs = ratio >= NEARLY_FULL and not self._descriptors.is_nearly_full
+            self._used.labels("open_files", ANONYMOUS if is_theirs else "").set(ratio)
 
 
 def _refusal(limit: _Limit, principal: str) -> RpcError:

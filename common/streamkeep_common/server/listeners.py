@@ -12,7 +12,7 @@ from typing import Final
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, WHO_AM_I
-from streamkeep_common.platforms import open_file_limit
+from streamkeep_common.platforms import open_descriptors, open_file_limit
 from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.tls.contexts import TlsContexts
@@ -86,6 +86,8 @@ class Listeners:
         default, *further = settings
         services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: partial(_who_am_i, image)}, {})]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
+        if any(each.protocol != "kafka" and not each.serves_tls for each in settings):
+            self.admission.watch_open_files(open_descriptors)
         serve = _serve_open
         if is_secured:
             serve = partial(

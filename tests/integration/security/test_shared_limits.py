@@ -4,6 +4,7 @@ import pytest
 
 from streamkeep import Password
 from streamkeep_common import methods
+from streamkeep_common.platforms import open_descriptors
 from streamkeep_common.seams import Status
 from streamkeep_common.server import listeners
 from tests.integration.security.world import PASSWORD, principal, principal_after_retries, refused
@@ -61,6 +62,25 @@ async def test_servers_have_room_when_clients_have_none(world, wire, named):
     broker = world.certified("broker")
     for _ in range(12):  # more than the reserve
         assert await world.dial(broker).open(methods.WATCH).receive() is None
+
+
+async def test_a_leak_without_tls_is_named_before_the_descriptors_run_out(world, wire, monkeypatch):
+    before = open_descriptors()
+    monkeypatch.setattr(listeners, "open_descriptors", lambda: open_descriptors() - before)
+    own = {"listen": "127.0.0.1:0", "tls_mode": "off", "authentication": "anonymous"}
+    await world.start(**{f"listeners.plain.{name}": text for name, text in own.items()})
+    admission, (plain,) = world.listeners.admission, world.listeners.further
+    leaked = []
+    while not admission.shortages():
+        assert len(leaked) < 160
+        leaked.append(world.dial(None, address=plain.address))
+        assert await principal(leaked[-1].open(wire)) == "User:ANONYMOUS"
+
+    assert "User:ANONYMOUS" in admission.shortages()["listen"]
+    assert b'ratio{limit="open_files",principal="User:ANONYMOUS"}' in world.metrics.render()
+    for channel in leaked:
+        await channel.close()
+    await until(lambda: not admission.shortages())
 
 
 async def test_all_listeners_share_the_descriptors(world, wire):
