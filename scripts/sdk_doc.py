@@ -125,7 +125,8 @@ def document() -> str:
 def class_section(cls: type, *, base: type | None = None) -> str:
     """Render a class, without what it inherits from `base`, which has a section on the same page."""
     inherited = _members(base) if base else []
-    stub = _stub(cls, [each for each in _members(cls) if each not in inherited])
+    twin = streamkeep.Producer if cls is streamkeep.Transaction else None  # Their methods send alike.
+    stub = _stub(cls, [each for each in _members(cls) if each not in inherited], twin)
     more = f"\nIt also has the methods of [`{base.__name__}`](#{base.__name__.lower()}).\n" if base else ""
     return f"### {cls.__name__}\n\n```python\n{stub}\n```\n{more}"
 
@@ -136,7 +137,7 @@ def function_stub(function: FunctionType) -> str:
 
 
 def _stub(cls: type, members: list[tuple[str, Any]], twin: type | None = None) -> str:
-    """Render a class with its docstrings and signatures, apart from what repeats its asyncio `twin`."""
+    """Render a class with its docstrings and signatures, apart from what repeats its `twin`."""
     if cls.__name__ in SHOWN_WITH_FIELDS:
         attributes = "\n".join(_fields(cls))
     else:

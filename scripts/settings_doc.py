@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
 from documents import ROOT, keep, without_repeated_rows
@@ -56,7 +57,9 @@ def document() -> str:
     tables = [TOPIC_SETTINGS, BROKER_SETTINGS, COORDINATOR_SETTINGS]
     sections = [_section(LISTENER_SETTINGS, LISTENERS), _section(ISSUER_SETTINGS, ISSUERS)]
     sections = [*(table.document() for table in tables), *sections]
-    return "\n".join([INTRODUCTION, *without_repeated_rows(sections)])
+    page = "\n".join([INTRODUCTION, *without_repeated_rows(sections)])
+    # The introduction explains the units once.
+    return re.sub(r"\| (duration|size) in \w+ \(or [^)]*\)", r"| \1", page)
 
 
 def _section(settings: SettingsTable, introduction: str) -> str:

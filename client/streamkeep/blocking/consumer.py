@@ -140,8 +140,8 @@ class Consumer(Handle, Generic[K, V]):
         self.close()
 
     def close(self) -> None:
-        """Leave the group, if any, and release all resources. A waiting iteration ends with ClosedError.
-        Concurrent calls all wait until the consumer is closed."""
+        """Leave the group and release all resources. A waiting iteration raises ClosedError. Concurrent calls
+        all wait until the consumer is closed."""
         try:
             self._run_final_hooks()
         finally:
@@ -191,9 +191,9 @@ class Consumer(Handle, Generic[K, V]):
     def committed(
         self, topic_partitions: Iterable[tuple[str, int]] | None = None
     ) -> dict[TopicPartition, CommittedOffset | None]:
-        """Return the group's committed offsets for these partitions, by default the assigned ones. The
-        value is None where no program has committed an offset. Waits while an open transaction has pending
-        offsets for them."""
+        """Return the group's committed offsets for these partitions, by default the assigned ones. The value
+        is None for a partition in which no consumer has committed an offset. If an open transaction is
+        committing offsets for these partitions, this waits until it ends."""
         return self._cross(self.member.committed, topic_partitions)
 
     # --- assignment and positions ---
@@ -305,8 +305,9 @@ class Consumer(Handle, Generic[K, V]):
 
         With `until`, only the partitions named there are read, and iteration ends once each has reached its
         offset, which may come from `end_offsets`. A group member reads only those that are assigned to it. If
-        the generator has not ended, close it (`contextlib.closing`) before you read in another way. An error
-        also ends it: after a RecordDecodeError, call `batches` again to continue with the next record.
+        the generator has not ended, close it (`contextlib.aclosing`, or `closing` without asyncio) before you
+        read in another way. An error also ends it: after a RecordDecodeError, call `batches` again to
+        continue with the next record.
         """
         return self._loops.generator(self._batches(until))
 

@@ -215,7 +215,7 @@ class Producer(Handle, Generic[K, V]):
 
         With `due`, a datetime with a time zone or a timedelta, a queue's workers do not run the job before
         that time. Other readers ignore it. It must be within 365 days and, unless the topic has
-        `retain_for`, its `retention_ms`, which the call may block to look up.
+        `retain_for`, its `retention_ms`, which the call may wait to look up.
 
         Raises UnknownTopicError, InvalidTopicNameError, UnknownPartitionError, BatchTooLargeError or
         ClosedError; TypeError or ValueError for invalid arguments; and RecordEncodeError (a ValueError) if a
@@ -328,11 +328,15 @@ class Producer(Handle, Generic[K, V]):
     ) -> Deliveries:
         """Buffer many records, given as parallel lists (columns). This is the fastest way to produce.
 
-        `keys`, `headers`, `timestamps_ms` and `due` have one item for each record; a single time applies to
-        all. Otherwise it behaves like `send`. Do not modify the columns until it returns. The columns may be
-        larger than the buffer, because the call buffers them piece by piece as room becomes free. If Ctrl-C
-        interrupts it, an unknown number of the records has been buffered. If any record is invalid, none is
-        sent. A string, a mapping or a table such as a DataFrame raises TypeError.
+        `keys`, `headers`, `timestamps_ms` and `due` have one item per record; a single time applies to all.
+        Otherwise the call behaves like `send`. Do not modify the columns before it returns. If one record is
+        invalid, none is sent. The records are buffered piece by piece, so together they may exceed the buffer
+        size. If a wait for space ends because of a cancellation, a close or the deletion of the topic, an
+        unknown part of them has been buffered.
+
+        A string, a mapping or a table such as a DataFrame is not a column, and raises TypeError.
+
+        Ctrl-C counts as a cancellation.
         """
         self._check_process()
         values, keys = as_column("values", values), as_column("keys", keys)

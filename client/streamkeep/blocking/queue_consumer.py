@@ -39,7 +39,8 @@ class Job(BaseJob[K, V]):
         self._settle("acknowledged")
 
     def retry(self, *, after_ms: float | None = None) -> None:
-        """Count a failure, and deliver the job again after `after_ms` or the consumer's backoff."""
+        """Count a failure, and deliver the job again after `after_ms` or the consumer's backoff. At
+        `max_failures` the job becomes a dead letter instead."""
         self._settle(Retry(after_ms=after_ms))
 
     def postpone(self, *, after_ms: float) -> None:
@@ -51,7 +52,7 @@ class Job(BaseJob[K, V]):
         self._settle(Reject(reason))
 
     def release(self) -> None:
-        """Hand the job back for any worker to take immediately, without counting a delivery."""
+        """Hand the job back for any worker to take immediately, without increasing its `delivery_count`."""
         self._settle("released")
 
     def _settle(self, verdict: Verdict) -> None:

@@ -243,8 +243,9 @@ class Consumer(Generic[K, V]):
 
         With `until`, only the partitions named there are read, and iteration ends once each has reached its
         offset, which may come from `end_offsets`. A group member reads only those that are assigned to it. If
-        the generator has not ended, close it (`contextlib.aclosing`) before you read in another way. An error
-        also ends it: after a RecordDecodeError, call `batches` again to continue with the next record.
+        the generator has not ended, close it (`contextlib.aclosing`, or `closing` without asyncio) before you
+        read in another way. An error also ends it: after a RecordDecodeError, call `batches` again to
+        continue with the next record.
         """
         return self._loops.async_generator(self._batches(until))
 
