@@ -11,12 +11,11 @@ from dataclasses import dataclass, field, replace
 
 from streamctl.console.history import DISK, LAG, RATE, History
 from streamctl.console.queue_series import QueueSeries
-from streamctl.reports.few_replicas import FewReplicas
 from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import Problem, TopicsNotice
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
@@ -158,7 +157,7 @@ def topic_of(problem: Problem) -> str:
 def _is_visible(problem: Problem, scope: Scope) -> bool:
     if problem.kind == "partition" or (problem.kind == "tier" and topic_of(problem)):
         return topic_of(problem) in scope.topics
-    if isinstance(problem, FewReplicas):
+    if isinstance(problem, TopicsNotice):
         return scope.cluster and all(each in scope.topics for each in problem.topics)
     if problem.kind == "rack":
         return problem.name in scope.topics

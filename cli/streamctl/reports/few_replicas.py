@@ -3,22 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
 from streamctl.reports.balance import target_replicas
-from streamctl.reports.problems import Notice
+from streamctl.reports.problems import Notice, TopicsNotice
 from streamctl.text import counted
 from streamkeep_common.balance import machine_count
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 
 TOPICS_NAMED = 10
-
-
-@dataclass(frozen=True, slots=True)
-class FewReplicas(Notice):
-    """Only a user who may describe all of `topics` may see this notice."""
-
-    topics: Sequence[str]
 
 
 def few_replicas(
@@ -39,4 +31,4 @@ def few_replicas(
         f"a new topic gets {wanted} replicas, but {', '.join(listed)}; unless that is intended, run "
         f"`streamctl topic alter {factors[0][1]} --replication-factor {wanted}`"
     )
-    yield FewReplicas("replication", "topics", text + (", and so on" if len(few) > 1 else ""), tuple(few))
+    yield TopicsNotice("replication", "topics", text + (", and so on" if len(few) > 1 else ""), tuple(few))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.problems import Problem, TopicsNotice
 from streamctl.text import size_text
 from streamkeep import StreamkeepError
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
@@ -24,14 +24,13 @@ def low_disks(dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]) -> Iterato
             is_low = is_full or room_bytes < LOW_RATIO * each.total_bytes
             if is_low and (largest := _largest_topics(each)):
                 room = f"low on space, with {size_text(room_bytes)} left"
-                text = f"{'full' if is_full else room}; its largest topics are {largest}"
-                yield Notice("log-dir", f"{number}:{each.path}", text)
+                listed = ", ".join(f"{topic} ({size_text(size)})" for topic, size in largest.items())
+                text = f"{'full' if is_full else room}; its largest topics are {listed}"
+                yield TopicsNotice("log-dir", f"{number}:{each.path}", text, tuple(largest))
 
 
-def _largest_topics(log_dir: LogDir) -> str:
+def _largest_topics(log_dir: LogDir) -> dict[str, int]:
     sizes: Counter[str] = Counter()
     for replica in log_dir.replicas:
         sizes[replica.topic] += replica.size_bytes
-    return ", ".join(
-        f"{topic} ({size_text(size)})" for topic, size in sizes.most_common(TOPICS_NAMED) if size
-    )
+    return {topic: size for topic, size in sizes.most_common(TOPICS_NAMED) if size}

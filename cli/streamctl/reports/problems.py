@@ -27,6 +27,13 @@ class Notice(Lasting):
     """Something that is worth listing, but is normal in a working cluster, and so leaves it healthy."""
 
 
+@dataclass(frozen=True, slots=True)
+class TopicsNotice(Notice):
+    """A notice that names `topics`. Only a user who may describe all of them may see it."""
+
+    topics: Sequence[str]
+
+
 def faults(found: Sequence[Problem]) -> list[Problem]:
     """Return the problems that make a cluster unhealthy."""
     return [each for each in found if not isinstance(each, Notice)]

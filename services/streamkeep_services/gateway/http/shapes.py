@@ -17,7 +17,6 @@ Format = Annotated[
     Meta(description="With `registry`, JSON is converted with the registered schema."),
 ]
 MessageType = Annotated[str, Meta(description="The message type, if the Protobuf schema has several.")]
-Start = Annotated[str, Meta(description="`earliest`, `latest` or a cursor. Omit it beside another start.")]
 Time = Annotated[int, Meta(ge=0, le=MAX_TIMESTAMP_MS)]
 Delay = Annotated[int, Meta(ge=-MAX_TIMESTAMP_MS, le=MAX_TIMESTAMP_MS)]
 
@@ -58,7 +57,9 @@ class RecordQuery(BatchQuery):
 class EventsQuery(FormatQuery):
     """What to follow."""
 
-    start: Annotated[Start, Meta(extra_json_schema={"default": "latest"})] | UnsetType = UNSET
+    start: Annotated[str, Meta(description="`latest` (the default), `earliest` or a cursor.")] | UnsetType = (
+        UNSET
+    )
     start_time_ms: (
         Annotated[Time, Meta(description="Instead of `start`: a timestamp, in ms since 1970.")] | UnsetType
     ) = UNSET
@@ -75,7 +76,9 @@ class EventsQuery(FormatQuery):
 class PageQuery(EventsQuery):
     """What to read once."""
 
-    start: Annotated[Start, Meta(extra_json_schema={"default": "earliest"})] | UnsetType = UNSET
+    start: Annotated[str, Meta(description="`earliest` (the default), `latest` or a cursor.")] | UnsetType = (
+        UNSET
+    )
     limit: Annotated[int, Meta(ge=1, le=MAX_HTTP_RECORDS, description="The most records.")] = 100
     wait_ms: Annotated[
         int, Meta(ge=0, le=TIMEOUT_S * 1_000, description="How long to wait for a first record.")

@@ -29,7 +29,7 @@ from streamctl.reports.set_aside import of_doubts
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep.security import ClientSecurity
-from streamkeep_proto.v1.broker_pb2 import LogDirReplica
+from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo, TopicSetting
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, MemberInfo
 from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SetAside
@@ -263,3 +263,12 @@ def test_a_broker_that_is_set_aside_and_a_doubt_are_sentences_for_those_who_may_
         ("idle", "Broker 3 has a slow disk."),
     ]
     assert findings(snapshot.within(Scope())) == []
+
+
+def test_a_low_disk_names_its_topics_only_to_those_who_may_describe_them():
+    replicas = [LogDirReplica(topic=each, size_bytes=9) for each in ("orders", "secret")]
+    low = LogDir(path="/d", state=ONLINE, free_bytes=1, total_bytes=100, replicas=replicas)
+    snapshot = Summarizer().add(Reading(0, ClusterState(DescribeQuorumResponse(), [], [], {1: [low]}), {}))
+    (finding,) = findings(snapshot.within(Scope({"orders", "secret"}, cluster=True)))
+    assert "secret" in finding.text
+    assert findings(snapshot.within(Scope({"orders"}, cluster=True))) == []
