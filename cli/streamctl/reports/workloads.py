@@ -39,8 +39,6 @@ async def workload_problems(
     a problem too. One that the user is not allowed to make gives a warning instead.
     """
     checks = {"queue": _queues(cluster)}
-    if applications := application_names(topics):
-        checks["application"] = _applications(cluster, applications)
     if CONTROL_TOPIC in topics:
         checks["connector"] = _connectors(cluster)
     if any(each.startswith(STATE_PREFIX) for each in topics):
@@ -49,6 +47,14 @@ async def workload_problems(
         checks["transaction"] = _transactions(cluster, held_back)
     found = await asyncio.gather(*(_checked(cluster, *each, timeout_s) for each in sorted(checks.items())))
     return [problem for problems in found for problem in problems]
+
+
+async def streams_notices(cluster: Cluster, topics: Collection[str], *, timeout_s: float) -> list[Problem]:
+    """Return the notices of Streams applications. If this check fails, that is only a notice too."""
+    if not (names := application_names(topics)):
+        return []
+    found = await _checked(cluster, "application", _applications(cluster, names), timeout_s)
+    return [Notice(each.kind, each.name, each.problem) for each in found]
 
 
 async def _checked(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
-from streamkeep import TopicPartition
+from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.offsets import AtTime
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About
@@ -26,11 +26,14 @@ async def check_steps(cluster: Cluster, name: str, about: About, steps: Sequence
             ExitCode.NOT_FOUND,
         )
     topics = {topic: each for topic, each in about.internal.items() if each.step in steps}
-    records = StoredRecords(cluster.client, name, await partition_counts(cluster.admin, topics))
+    try:
+        records = StoredRecords(cluster.client, name, await partition_counts(cluster.admin, topics))
+        waiting = [topic for topic, each in topics.items() if await records.has_waiting(topic, each)]
+    except StreamkeepError as error:  # State that cannot be read can still be dropped.
+        return [f"Records that wait in these steps are lost, and could not be looked for: {error.message}"]
     return [
         f"Records that wait in {topic} are lost. To process them first, run the old version with --until end."
-        for topic, each in topics.items()
-        if await records.has_waiting(topic, each)
+        for topic in waiting
     ]
 
 
