@@ -147,9 +147,10 @@ def _task_of(value: bytes | None) -> str | None:
     if value is None or len(value) > MAX_CALL_BYTES:
         return None
     try:
-        return Call.decode(value).task[:MAX_TASK_CHARACTERS]
+        task = Call.decode(value).task[:MAX_TASK_CHARACTERS]
     except ValueError:
         return None
+    return task if task.isprintable() else None  # JSON can express surrogates, which UTF-8 cannot.
 
 
 # --- data and tables ---
