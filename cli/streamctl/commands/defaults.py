@@ -20,7 +20,7 @@ from streamctl.invocation import (
 )
 from streamctl.reports.table import Table
 from streamctl.text import counted, setting_text
-from streamctl.ui.output import emit, note
+from streamctl.ui.output import confirm, emit, note
 
 if TYPE_CHECKING:
     from streamkeep.admin.settings import Settings
@@ -86,8 +86,10 @@ def defaults(
     for risk in effects.risks:
         note(_risk_text(risk))
     if not dry_run:
-        if effects.risks:
+        if any(each.setting != "max_compaction_lag_ms" for each in effects.risks):
             require_confirmation(invocation, "Change the defaults?", yes=yes)
+        elif effects.risks:  # It deletes no latest value, and scripts have always set it without --yes.
+            confirm("Change the defaults?", yes=yes)
         effects = alter(validate_only=False)
     topics = counted(effects.changed_topics, "topic")
     note(f"{'Would change' if dry_run else 'Changed'} the defaults, and so the settings of {topics}.")

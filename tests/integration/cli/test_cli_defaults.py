@@ -37,3 +37,13 @@ def test_a_default_reaches_the_topics_without_an_override_once_it_is_confirmed(t
 
         streamctl("cluster", "defaults", "--unset", "retention_ms")  # Keeping more needs no confirmation.
         assert retention("own") == ("604800000", "default")
+
+
+def test_a_script_sets_a_compaction_lag_without_confirmation_although_it_covers_changelogs(tmp_path):
+    with Cluster() as cluster:
+        streamctl = Streamctl(tmp_path, cluster.bootstrap)
+        streamctl("topic", "create", "app.sum.state", "--partitions", "1", "--set", "cleanup_policy=compact")
+        lag = ("cluster", "defaults", "--set", "max_compaction_lag_ms=1d")
+        assert "deletes replaced state sooner in 1 topic: app.sum.state." in streamctl(*lag).err
+        topic = streamctl("topic", "describe", "app.sum.state", "-o", "json").json
+        assert topic["settings"]["max_compaction_lag_ms"] == "86400000"
