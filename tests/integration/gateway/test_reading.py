@@ -15,15 +15,15 @@ from tests.integration.gateway.clients import events, fails, gateway_of, receive
 from tests.support.waiting import eventually
 
 
-async def test_the_openapi_document_has_the_defaults_of_start(gateway):
+async def test_a_generated_client_is_given_no_default_of_start_to_send_beside_a_time_or_offsets(gateway):
     paths = (await gateway.http.get("/openapi.json")).json()["paths"]
     defaults = {
-        path.rpartition("/")[2]: each["schema"]["default"]
+        path.rpartition("/")[2]: each["schema"].get("default")
         for path, methods in paths.items()
         for each in methods.get("get", {}).get("parameters", ())
         if each["name"] == "start"
     }
-    assert defaults == {"records": "earliest", "events": "latest"}
+    assert defaults == {"records": None, "events": None}
 
 
 async def test_pages_return_every_record_once_and_fit_the_openapi_document(cluster, gateway):

@@ -57,6 +57,7 @@ class RecordQuery(BatchQuery):
 class EventsQuery(FormatQuery):
     """What to follow."""
 
+    # Its schema has no default, because generated clients would send that beside the other kinds of start.
     start: Annotated[str, Meta(description="`latest` (the default), `earliest` or a cursor.")] | UnsetType = (
         UNSET
     )
