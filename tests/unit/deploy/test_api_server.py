@@ -66,7 +66,9 @@ def account(tmp_path, monkeypatch):
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         monkeypatch.setattr(ssl, "create_default_context", as_from_python_3_13)
         monkeypatch.setattr(kubernetes, "ACCOUNT", tmp_path)
-        monkeypatch.setenv("no_proxy", "*")
+        # A proxy is configured, with an exception only for the names of services. This one cannot connect.
+        monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{server.server_port}")
+        monkeypatch.setenv("no_proxy", ".svc")
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
         monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.server_port))
         yield tmp_path

@@ -24,7 +24,9 @@ def main(file: Path) -> None:
     trusted = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusted.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     trusted.load_verify_locations(ACCOUNT / "ca.crt")
-    with urllib.request.urlopen(request, context=trusted, timeout=10) as response:
+    # NO_PROXY may list only names, such as .svc, so use no proxy for this address.
+    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trusted)
+    with urllib.request.build_opener(*handlers).open(request, timeout=10) as response:
         zone = json.load(response)["metadata"]["labels"].get(LABEL, "")
     file.write_text(zone)
     if zone:

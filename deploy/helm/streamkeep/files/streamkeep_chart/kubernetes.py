@@ -69,8 +69,10 @@ class ApiServer:
             headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
             method=method,
         )
+        # NO_PROXY may list only names, such as .svc, so use no proxy for this address.
+        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trusted)
         try:
-            with urllib.request.urlopen(request, context=trusted, timeout=TIMEOUT_S) as response:
+            with urllib.request.build_opener(*handlers).open(request, timeout=TIMEOUT_S) as response:
                 return dict(json.load(response))
         except urllib.error.HTTPError as error:
             if method == "GET" and error.code == HTTPStatus.NOT_FOUND:
