@@ -19,7 +19,6 @@ from django.utils import timezone
 from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Producer, QueueConsumer
 from streamkeep.security import Credentials, Tls
-from streamkeep_django.signals import announce
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
@@ -65,7 +64,7 @@ class TaskBackend(BaseTaskBackend):
         result = self.result(task, Call(uuid.uuid4().hex, task.module_path, list(args), dict(kwargs)))
         value = Call(result.id, task.module_path, result.args, result.kwargs).encode()
         self._producer().send_and_wait(self.topic(task.queue_name), value, due=_aware(task.run_after))
-        announce(task_enqueued, type(self), result)
+        task_enqueued.send(type(self), task_result=result)
         return result
 
     def result(self, task: Task, call: Call) -> TaskResult:

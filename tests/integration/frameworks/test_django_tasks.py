@@ -210,9 +210,7 @@ def test_a_receiver_that_fails_is_logged_and_changes_nothing_that_has_happened(p
 import functools
 def fail(**_): raise ConnectionError("the store is down")
 async def fail_later(**_): fail()
-for each in (signals.task_enqueued, signals.task_finished):
-    each.connect({receiver}, weak=False)
-echo.enqueue()
+signals.task_finished.connect({receiver}, weak=False)
 handle(b"echo")
 with mock.patch("django.core.cache.caches.close_all", fail):
     from streamkeep_django.worker import like_a_request
@@ -221,7 +219,19 @@ with mock.patch("django.core.cache.caches.close_all", fail):
 """
     said = project.run(program)
     assert said.startswith("returned [(), {}]\nraised Reject('no')\n")
-    assert said.count("receiver failed") == 3 and "the store is down" in said
+    assert said.count("receiver failed") == 2 and "the store is down" in said
+
+
+def test_enqueue_raises_the_error_of_a_receiver_as_djangos_own_backends_do(project):
+    program = f"""{HANDLE}
+def fail(**_): raise ConnectionError("the store is down")
+signals.task_enqueued.connect(fail)
+try:
+    echo.enqueue()
+except ConnectionError as error:
+    print(error)
+"""
+    assert project.run(program) == "the store is down\n"
 
 
 def test_a_task_is_run_through_the_call_of_its_class(project):
