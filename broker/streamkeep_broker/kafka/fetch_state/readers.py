@@ -46,8 +46,11 @@ class Reader:
         """The partition's key in the connection's fetch session, while the session's requests skip it."""
         self.request_number = 0
         """The number of the connection's last Fetch request that included the partition."""
-        self.last_served = (0, 0)
-        """The number of the last Fetch request that returned records of the partition, and their size."""
+        self.last_served = (0, 0, 0)
+        """The last Fetch request that returned records of the partition, their size, and their place in it.
+
+        No two served partitions tie, so the order of the next request's reads is known before it arrives.
+        """
 
     def moved(self) -> None:
         if self.idle_as is not None:
