@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -27,6 +28,8 @@ T = TypeVar("T")
 
 LOCATE_BYTES = 16 << 10
 """The read size when searching for a batch: a few times the usual distance between index entries."""
+EXACT_BYTES = 256 << 10
+"""From this size on, finding where a read's last whole batch ends costs less than copying up to there."""
 
 
 class LogSlice(NamedTuple):
@@ -111,6 +114,8 @@ class LogReader:
             position = await self._locate(segment, offset, interval_bytes)
         check_defect(segment, position)
         bound = _bound_of(segment, position, max_bytes, end_offset)
+        if bound.next_offset is None and bound.position - position >= EXACT_BYTES:
+            bound = _before_cut_batch(segment, position, bound, cursor)
         data = await self._read(segment, position, bound.position - position)
         first = _header(segment, data, 0, position)
         if not first.base_offset <= offset < first.next_offset:
@@ -237,6 +242,19 @@ def _bound_of(segment: Segment, position: int, max_bytes: int, end_offset: int) 
     if is_whole and limit >= segment.size and segment.next_offset <= end_offset:
         return _Bound(segment.size, end_offset, segment.next_offset)
     return _Bound(min(limit, segment.size), end_offset, None)
+
+
+def _before_cut_batch(segment: Segment, position: int, bound: _Bound, cursor: ReadCursor | None) -> _Bound:
+    """Move `bound` back to the start of the batch that it cuts, if memory alone tells where that is."""
+    index = cursor.index if cursor and cursor.indexed is segment else segment.index
+    if index is None:
+        return bound
+    last = index.offsets.floor_within(bound.position, bound.end_offset).position
+    data = segment.file.read_cached(last, FRAME_HEADER_BYTES) if last > position else None
+    with suppress(CorruptBatchError):  # The read reports it.
+        if data and last + unpack_header(data).frame_bytes > bound.position:
+            return bound._replace(position=last)
+    return bound
 
 
 def _fit(

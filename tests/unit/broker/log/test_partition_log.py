@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import errno
 import random
+from bisect import bisect_right
+from itertools import accumulate
 
 import pytest
 
-from streamkeep_broker.log.read import ReadCursor
+from streamkeep_broker.log.read import EXACT_BYTES, ReadCursor
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint
 from streamkeep_broker.log.segment import recent_frames
 from streamkeep_common.errors import OffsetOutOfRangeError, StorageFailedError
@@ -83,6 +85,26 @@ async def test_a_first_frame_above_the_limit_is_read_whole() -> None:
     data, next_offset = await log.read(0, max_bytes=1000, end_offset=2)
     assert len(LogSegment.FromString(data).batches) == 1
     assert next_offset == 1
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+@pytest.mark.parametrize("sizes", [(16_000,), (300,), (300, 300, 5_000, 70_000, 300_000)])
+async def test_a_large_read_returns_every_batch_that_fits(sizes: tuple[int, ...], is_cached: bool) -> None:
+    disk, rng, values = make_disk(), random.Random(1), []
+    disk.cached = is_cached
+    log, cursor = open_log(disk, segment_bytes=1 << 20), ReadCursor(verifies_all=True)
+    while sum(map(len, values)) < 2_000_000 and len(values) < 1_000:
+        values.append(bytes(rng.choice(sizes)))
+    append_values(log, values)
+    frames = [(await log.read(at, max_bytes=1, end_offset=len(values))).data for at in range(len(values))]
+    for _ in range(100):
+        first, end = sorted(rng.sample(range(len(values) + 1), 2))
+        end = min([end, *(each.base_offset for each in log.segments if each.base_offset > first)])
+        ends = list(accumulate(map(len, frames[first:end])))
+        max_bytes = max(EXACT_BYTES, rng.choice(ends) + rng.choice((-1, 0, 1, 99, 100)))
+        count = max(1, bisect_right(ends, max_bytes))
+        found = await log.read(first, max_bytes=max_bytes, end_offset=end, cursor=cursor)
+        assert found == (b"".join(frames[first : first + count]), first + count)
 
 
 async def test_a_cursor_carries_a_reader_over_segments_and_after_the_tail() -> None:
