@@ -17,10 +17,10 @@ ACL = Acl("Group:oidc:post", "alter-configs", "group", "couriers")
 CONFIGS = {"share.auto.offset.reset": "earliest", "share.record.lock.duration.ms": "45000"}
 
 
-def send(*values):
+def send(*values, key=None):
     with blocking.Producer(EAST) as producer:
         for value in values:
-            producer.send_and_wait("parcels", value)
+            producer.send_and_wait("parcels", value, key=key)
 
 
 def answer(answers):
@@ -49,8 +49,9 @@ def monday(admin, kafka):
         b"rejected": AcknowledgeType.REJECT,
     }
     send(*answers)
-    answer(answers)
-    send(b"waiting")
+    # The released record can come again with the others, so Tuesday needs to know its count.
+    deliveries = answer(answers)[b"released"]
+    send(b"waiting", key=b"%d" % deliveries)
 
 
 def tuesday(admin, kafka):
@@ -59,7 +60,11 @@ def tuesday(admin, kafka):
     assert {name: described.result(120)[name].value for name in CONFIGS} == CONFIGS
     send(b"new")
     counts = answer(dict.fromkeys((b"released", b"waiting", b"new"), AcknowledgeType.ACCEPT))
-    assert counts == {b"released": 2, b"waiting": 1, b"new": 1}, counts
+    with blocking.Consumer(EAST) as consumer:
+        consumer.assign([("parcels", 0)], start="earliest")
+        records = consumer.records(until=consumer.end_offsets([("parcels", 0)]))
+        (deliveries,) = (int(record.key) for record in records if record.value == b"waiting")
+    assert counts == {b"released": deliveries + 1, b"waiting": 1, b"new": 1}, counts
 
 
 with blocking.Admin(EAST) as east:
