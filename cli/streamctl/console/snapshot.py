@@ -15,7 +15,7 @@ from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
-from streamctl.reports.problems import Problem, TopicsNotice
+from streamctl.reports.problems import Damage, Problem, TopicsNotice
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
@@ -137,7 +137,7 @@ class Snapshot:
                 for name, group in self.groups.items()
                 if name in scope.groups
             },
-            [each for each in self.problems if _is_visible(each, scope)],
+            [_as_seen(each, scope) for each in self.problems if _is_visible(each, scope)],
             [each for each in self.held_back if each.topic in scope.topics],
             _tier_within(self.tier, scope),
         )
@@ -162,6 +162,12 @@ def _is_visible(problem: Problem, scope: Scope) -> bool:
     if problem.kind == "rack":
         return problem.name in scope.topics
     return scope.cluster or (problem.kind == "broker" and problem.problem.startswith("fenced"))
+
+
+def _as_seen(problem: Problem, scope: Scope) -> Problem:
+    if isinstance(problem, Damage) and any(each not in scope.topics for each in problem.topics):
+        return problem.without_names()
+    return problem
 
 
 class Summarizer:

@@ -34,6 +34,16 @@ class TopicsNotice(Notice):
     topics: Sequence[str]
 
 
+@dataclass(frozen=True, slots=True)
+class Damage(Problem):
+    """Damaged logs of `topics`. A user who may not describe all of them learns only that there is damage."""
+
+    topics: Sequence[str]
+
+    def without_names(self) -> Problem:
+        return Problem(self.kind, self.name, "damaged in topics that you may not describe")
+
+
 def faults(found: Sequence[Problem]) -> list[Problem]:
     """Return the problems that make a cluster unhealthy."""
     return [each for each in found if not isinstance(each, Notice)]

@@ -9,6 +9,7 @@ import pytest
 from streamkeep import Admin, Producer
 from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.errors import AuthorizationFailedError
+from streamkeep_broker.services.log_dirs import LogDirsService
 from streamkeep_common import methods
 from tests.integration.authorization.world import BROKER, COORDINATOR, simulated
 from tests.support.waiting import until
@@ -176,3 +177,20 @@ async def test_a_coordinator_sees_the_sizes_and_the_space_that_are_hidden_from_o
     await world.fill("secret")
     assert await seen_by("coordinator") == ({"orders", "secret"}, True)
     assert await seen_by("ann") == (set(), False)
+
+
+@simulated()
+async def test_orphaned_logs_are_named_only_to_those_who_may_describe_the_cluster(world):
+    async def seen_by(user):
+        (log_dir,) = (await world.call(user, methods.DESCRIBE_LOG_DIRS)).dirs
+        return log_dir.orphaned_logs
+
+    def with_an_orphan(self, directory, describe=LogDirsService._describe):
+        described = describe(self, directory)
+        described.orphaned_logs.append("secret-0.1.1.orphaned")
+        return described
+
+    await world.allow("bob", "describe cluster")
+    with patch.object(LogDirsService, "_describe", with_an_orphan):
+        assert await seen_by("bob") == ["secret-0.1.1.orphaned"]
+        assert await seen_by("ann") == []
