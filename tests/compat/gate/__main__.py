@@ -35,6 +35,8 @@ FROM_RELEASE = (
 OWN_VARIABLES = ("MAKEFLAGS", "ONLY", "RELEASE", "CHECKOUT")
 """The release's tests would take these for their own."""
 PRODUCT = (*PACKAGES, "deploy", "scripts")
+INSTALLED = (".servers", ".jars", "tests/trials/gateway/node/node_modules")
+"""Without these programs, some of the release's tests would be skipped."""
 PLUGINS = ("moved_plugin", "outcomes_plugin")
 
 
@@ -56,8 +58,8 @@ def lay_out(folder, checkout):
             shutil.copytree(checkout / name, folder / name, ignore=ignore)
     unpack(RELEASE, folder, *FROM_RELEASE)
     shutil.copy(HERE / "package_init.py", folder / "tests/__init__.py")
-    for name in (".servers", ".jars"):
-        if (ROOT / name).exists():
+    for name in INSTALLED:
+        if (ROOT / name).exists() and (folder / name).parent.exists():
             (folder / name).symlink_to(ROOT / name)
 
 
