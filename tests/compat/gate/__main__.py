@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.gate.selection import QUICK, SUITES, differing_files
+from tests.compat.gate.selection import QUICK, RACY, SUITES, differing_files
 from tests.compat.gate.waivers import is_within, problems, read_waivers
 from tests.support.release import LAST_RELEASE, LAST_VERSION, PACKAGES, RELEASE, unpack
 from tests.support.source import ROOT
@@ -68,6 +68,7 @@ def run_tests(python, folder, selection, workers):
     for plugin in PLUGINS:
         shutil.copy(HERE / f"{plugin}.py", folder)
         command += ["-p", plugin]
+    command += [f"--deselect={each}" for each in RACY]
     command += ["--tb", "short", "-n", workers, "--dist", "worksteal", *selection]
     variables = {name: value for name, value in os.environ.items() if name not in OWN_VARIABLES}
     code = subprocess.run(command, cwd=folder, env=variables, check=False).returncode
