@@ -18,13 +18,12 @@ ADVICE = "run `streamctl cluster rebalance`"
 
 class Imbalance(NamedTuple):
     """One finding. The `kind` is `rack`, which names a topic, `balance` (`replicas` or `leaders`), or
-    `machine`. `topics` are those that only its text names.
+    `machine`.
     """
 
     kind: str
     name: str
     problem: str
-    topics: Sequence[str] = ()
 
 
 def target_replicas(partition: PartitionInfo) -> Replicas:
@@ -43,13 +42,13 @@ def imbalances(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) -> li
             most = counted(gap.most, "replica" if name == "replicas" else "partition")
             text = f"uneven: broker {gap.busiest} {verb} {most}, and broker {gap.idlest} {verb} {gap.fewest}"
             found.append(Imbalance("balance", name, f"{text}; {ADVICE}"))
-    if shared := shared_machines(brokers, topics):
-        found.append(shared)
+    if warning := shared_machines(brokers, topics):
+        found.append(Imbalance("machine", "shards", warning))
     return found
 
 
-def shared_machines(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) -> Imbalance | None:
-    """Return a finding if any partition has several replicas on the shards of one machine."""
+def shared_machines(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) -> str | None:
+    """Return a warning if any partition has several replicas on the shards of one machine."""
     others = siblings(brokers)
     host = {each.broker_id: each.address.rpartition(":")[0] for each in brokers}
     crowded = []
@@ -63,11 +62,10 @@ def shared_machines(brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo]) 
     if not crowded:
         return None
     name, number, one, other = crowded[0]
-    text = (
+    return (
         f"replicas share a machine in {counted(len(crowded), 'partition')}, and would fail together: brokers "
         f"{one} and {other} both hold partition {number} of {name}; use at least as many machines as replicas"
     )
-    return Imbalance("machine", "shards", text, (name,))
 
 
 def _of_racks(

@@ -151,8 +151,8 @@ async def _warn_of_shared_machines(cluster: Cluster, name: str) -> None:
     with suppress(StreamkeepError):  # The topic exists, even if its creator may not describe the cluster.
         brokers = (await cluster.admin.describe_cluster()).brokers
         topics = await cluster.admin.describe_topics([name]) if siblings(brokers) else []
-        if shared := shared_machines(brokers, topics):
-            note(f"Warning: {shared.problem}.")
+        if warning := shared_machines(brokers, topics):
+            note(f"Warning: {warning}.")
 
 
 def deletion_question(topics: Sequence[TopicListing]) -> str:
