@@ -15,7 +15,7 @@ from streamctl.console.history import LAG, RATE, History
 from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, rate_text, topic_url, url
 from streamctl.console.rendering import number_text, plural
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
-from streamctl.reports.problems import Problem, faults, notices
+from streamctl.reports.problems import Damage, Lasting, Notice, Problem, faults, notices
 from streamctl.reports.set_aside import SET_ASIDE
 from streamctl.reports.table import Table
 from streamctl.reports.workloads import EVERY
@@ -128,6 +128,9 @@ def _of_server(problem: Problem) -> Finding:
     if problem.kind in ("balance", "restore"):
         opening = f"The {problem.name} are" if problem.kind == "balance" else problem.name
         return Finding("idle", f"{opening} {text}.", "/cluster", "Cluster")
+    if problem.kind == "log-dir" and isinstance(problem, (Lasting, Damage)):
+        tone = "warn" if isinstance(problem, Notice) else "bad"
+        return Finding(tone, f"Log directory {problem.name}: {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()
     is_state = problem.kind == "log-dir" or text.startswith(("fenced", "unreachable", "overloaded"))
     verb = " is " if is_state else " " if text.startswith("does ") else ": "

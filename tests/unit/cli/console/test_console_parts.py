@@ -29,7 +29,7 @@ from streamctl.reports.set_aside import of_doubts
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
 from streamkeep.security import ClientSecurity
-from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDir, LogDirReplica
+from streamkeep_proto.v1.broker_pb2 import OFFLINE, ONLINE, LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo, TopicSetting
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, MemberInfo
 from streamkeep_proto.v1.metadata_pb2 import BROKEN_LINK, SetAside
@@ -272,3 +272,18 @@ def test_a_low_disk_names_its_topics_only_to_those_who_may_describe_them():
     (finding,) = findings(snapshot.within(Scope({"orders", "secret"}, cluster=True)))
     assert "secret" in finding.text
     assert findings(snapshot.within(Scope({"orders"}, cluster=True))) == []
+
+
+def test_each_finding_about_a_log_directory_is_a_sentence_and_a_notice_is_no_fault():
+    replica = LogDirReplica(topic="t", size_bytes=9, damage="bad checksum", compaction_backlog_bytes=9)
+    dirs = [
+        LogDir(path="/a", state=OFFLINE, reason="I/O error", free_bytes=90, total_bytes=100),
+        LogDir(path="/b", state=ONLINE, free_bytes=1, total_bytes=100, replicas=[replica]),
+    ]
+    snapshot = Summarizer().add(Reading(0, ClusterState(DescribeQuorumResponse(), [], [], {1: dirs}), {}))
+    assert [each[:2] for each in findings(snapshot) if each.text.startswith("Log directory")] == [
+        ("bad", "Log directory 1:/a is offline: I/O error."),
+        ("bad", "Log directory 1:/b: 1 damaged log cannot take records (t:0): bad checksum."),
+        ("warn", "Log directory 1:/b: compaction is 9 B behind in t:0."),
+        ("warn", "Log directory 1:/b: low on space, with 1 B left; its largest topics are t (9 B)."),
+    ]
