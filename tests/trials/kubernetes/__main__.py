@@ -176,8 +176,8 @@ def _run_overlays(cluster: Cluster) -> int:
 def _judge(client: Client) -> int:
     summary = client.finish()
     say(f"{summary['acked']:,} records acknowledged, {summary['failed']} failed, {summary['lost']} lost")
-    if summary["detours"]:
-        say("WRONG: the client could not reach the port for records of some broker")
+    for detour in summary["detours"]:
+        say(f"WRONG: {detour}")
     slow: list[Step] = [step for step in client.steps if step.stall_s > step.limit_s * ALLOWED]
     for step in slow:
         say(f"TOO SLOW: {step.name}: {step.stall_s:.1f} s")

@@ -101,7 +101,7 @@ class Client:
         self.run("touch", "/tmp/end")
         self._cluster.until(lambda: "summary" in self._told()[-1], "the client ends", timeout_s=90)
         summary = self._told()[-1]
-        summary["detours"] = self._kubectl("logs", self.pod).count(DETOUR)
+        summary["detours"] = [line for line in self._kubectl("logs", self.pod).splitlines() if DETOUR in line]
         return summary
 
     def _told(self) -> list[dict[str, Any]]:
