@@ -154,7 +154,7 @@ groups:
     expr: streamkeep_damaged_logs > 0
     for: 1m
     labels: {severity: critical}
-    annotations: {summary: "{{ $labels.instance }} has damaged logs, which take no records"}
+    annotations: {summary: "{{ $labels.instance }} has damaged logs"}
   - alert: StreamkeepDiskFailed
     expr: streamkeep_log_dir_state{state="offline"} == 1
     labels: {severity: critical}

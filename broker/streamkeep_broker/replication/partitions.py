@@ -157,6 +157,10 @@ class Partitions:
 
     # --- metadata changes ---
 
+    def corrupt_logs(self) -> set[PartitionLog]:
+        """Return the logs that were found corrupt, and have not been replaced with another replica's copy."""
+        return {each.log for each in self if self._reports.trouble(each).damage is Damage.CORRUPT}
+
     def begin(self, image: ClusterImage) -> None:
         """Start hosting this broker's replicas, and remove the logs that are no longer assigned to it.
 

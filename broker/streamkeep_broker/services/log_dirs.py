@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
+
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
@@ -17,8 +19,9 @@ from streamkeep_proto.v1.broker_pb2 import (
 class LogDirsService:
     """Describes the broker's log directories and the partition replicas in them."""
 
-    def __init__(self, *, logs: LogManager) -> None:
+    def __init__(self, *, logs: LogManager, corrupt: Callable[[], Collection[PartitionLog]] = set) -> None:
         self._logs = logs
+        self._corrupt = corrupt
 
     async def describe(self, _request: DescribeLogDirsRequest, _call: CallInfo) -> DescribeLogDirsResponse:
         """Describe all directories and their logs, in configuration order."""
@@ -27,6 +30,7 @@ class LogDirsService:
     def _describe(self, directory: LogDirectory) -> LogDir:
         opened = [each for each in self._logs.open_directories if each.directory is directory]
         is_known = opened and self._logs.boot_id
+        corrupt = self._corrupt()
         return LogDir(
             directory_id=directory.id,
             path=str(directory.path),
@@ -35,7 +39,7 @@ class LogDirsService:
             total_bytes=directory.space.total,
             free_bytes=directory.free_bytes,
             replicas=[
-                _replica(log, self._logs.cleaner.backlog_bytes(log))
+                _replica(log, self._logs.cleaner.backlog_bytes(log), is_corrupt=log in corrupt)
                 for log in self._logs
                 if self._logs.directory_of(log) is directory
             ],
@@ -45,7 +49,7 @@ class LogDirsService:
         )
 
 
-def _replica(log: PartitionLog, backlog_bytes: int) -> LogDirReplica:
+def _replica(log: PartitionLog, backlog_bytes: int, *, is_corrupt: bool) -> LogDirReplica:
     return LogDirReplica(
         topic=log.topic,
         topic_id=log.topic_id,
@@ -61,4 +65,5 @@ def _replica(log: PartitionLog, backlog_bytes: int) -> LogDirReplica:
         last_stable_offset=log.last_stable_offset,
         markers_end=log.transactions.markers_end,
         damage=str(log.defects[0]) if log.defects else "",
+        is_corrupt=is_corrupt,
     )

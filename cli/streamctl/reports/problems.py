@@ -29,9 +29,13 @@ class Notice(Lasting):
 
 @dataclass(frozen=True, slots=True)
 class TopicsNotice(Notice):
-    """A notice that names `topics`. Only a user who may describe all of them may see it."""
+    """A notice that names `topics`. A user who may not describe all of them sees only `unnamed`, if any."""
 
     topics: Sequence[str]
+    unnamed: str = ""
+
+    def without_names(self) -> Problem | None:
+        return Notice(self.kind, self.name, self.unnamed) if self.unnamed else None
 
 
 @dataclass(frozen=True, slots=True)
