@@ -16,6 +16,7 @@ from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Damage, Problem, TopicsNotice
+from streamctl.reports.unseen import hidden_offline
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
@@ -82,6 +83,24 @@ class GroupSummary:
     is_overdue: bool
     obstacle: str = ""
     """Why the group is stuck, or "" if it is not known to be."""
+    lag_by_topic: Mapping[str, int] = field(default_factory=dict)
+    is_partial: bool = False
+    """Whether topics were left out. The history is that of the whole group, and must then not be shown."""
+
+    def within(self, topics: Collection[str]) -> GroupSummary:
+        """Return the totals of these topics alone. Their rates are unknown."""
+        seen = {name: lag for name, lag in self.lag_by_topic.items() if name in topics}
+        if len(seen) == len(self.lag_by_topic):
+            return self
+        return replace(
+            self,
+            topics=sorted(seen),
+            lag=None if self.lag is None else sum(seen.values()),
+            rates=None,
+            is_overdue=self.is_overdue and any(seen.values()),
+            lag_by_topic=seen,
+            is_partial=True,
+        )
 
     @property
     def is_falling_behind(self) -> bool:
@@ -132,15 +151,18 @@ class Snapshot:
             self.quorum if scope.cluster else DescribeQuorumResponse(),
             self.log_dirs if scope.cluster else {},
             {name: topic for name, topic in self.topics.items() if name in scope.topics},
-            {
-                name: replace(group, topics=[each for each in group.topics if each in scope.topics])
-                for name, group in self.groups.items()
-                if name in scope.groups
-            },
-            [_as_seen(each, scope) for each in self.problems if _is_visible(each, scope)],
+            {name: group.within(scope.topics) for name, group in self.groups.items() if name in scope.groups},
+            self._problems_within(scope),
             [each for each in self.held_back if each.topic in scope.topics],
             _tier_within(self.tier, scope),
         )
+
+    def _problems_within(self, scope: Scope) -> list[Problem]:
+        seen = [_as_seen(each, scope) for each in self.problems if _is_visible(each, scope)]
+        hidden = (each for each in self.problems if each.kind == "partition" and not _is_visible(each, scope))
+        if scope.cluster and (offline := sum(each.problem.startswith("no leader") for each in hidden)):
+            seen.append(hidden_offline(self.quorum.cluster_id, offline))
+        return [each for each in seen if each is not None]
 
 
 def _tier_within(tier: TierStatus | None, scope: Scope) -> TierStatus | None:
@@ -157,15 +179,15 @@ def topic_of(problem: Problem) -> str:
 def _is_visible(problem: Problem, scope: Scope) -> bool:
     if problem.kind == "partition" or (problem.kind == "tier" and topic_of(problem)):
         return topic_of(problem) in scope.topics
-    if isinstance(problem, TopicsNotice):
-        return scope.cluster and all(each in scope.topics for each in problem.topics)
     if problem.kind == "rack":
         return problem.name in scope.topics
     return scope.cluster or (problem.kind == "broker" and problem.problem.startswith("fenced"))
 
 
-def _as_seen(problem: Problem, scope: Scope) -> Problem:
-    if isinstance(problem, Damage) and any(each not in scope.topics for each in problem.topics):
+def _as_seen(problem: Problem, scope: Scope) -> Problem | None:
+    if isinstance(problem, Damage | TopicsNotice) and any(
+        each not in scope.topics for each in problem.topics
+    ):
         return problem.without_names()
     return problem
 
@@ -255,6 +277,7 @@ class Summarizer:
                 self._group_rates(view.info.group),
                 view.info.group in reading.overdue,
                 reading.overdue.get(view.info.group, ""),
+                _lag_by_topic(view),
             )
             for view in reading.groups
         }
@@ -275,6 +298,13 @@ class Summarizer:
             **{(LAG, name): group.lag for name, group in groups.items()},
         }
         self.history.record(values, since_s, self._latest.time_s)
+
+
+def _lag_by_topic(view: GroupView) -> Counter[str]:
+    lags: Counter[str] = Counter()
+    for each in view.partitions:
+        lags[each.topic] += each.lag or 0
+    return lags
 
 
 def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSummary]:

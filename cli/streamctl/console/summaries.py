@@ -128,13 +128,12 @@ def _of_server(problem: Problem) -> Finding:
     if problem.kind in ("balance", "restore"):
         opening = f"The {problem.name} are" if problem.kind == "balance" else problem.name
         return Finding("idle", f"{opening} {text}.", "/cluster", "Cluster")
-    if problem.kind == "log-dir" and isinstance(problem, (Lasting, Damage)):
-        tone = "warn" if isinstance(problem, Notice) else "bad"
-        return Finding(tone, f"Log directory {problem.name}: {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()
-    is_state = problem.kind == "log-dir" or text.startswith(("fenced", "unreachable", "overloaded"))
+    is_directory_state = problem.kind == "log-dir" and not isinstance(problem, Lasting | Damage)
+    is_state = is_directory_state or text.startswith(("fenced", "unreachable", "overloaded"))
     verb = " is " if is_state else " " if text.startswith("does ") else ": "
-    return Finding("bad", f"{subject} {problem.name}{verb}{text}.", "/cluster", "Cluster")
+    tone = "idle" if isinstance(problem, Notice) else "bad"
+    return Finding(tone, f"{subject} {problem.name}{verb}{text}.", "/cluster", "Cluster")
 
 
 def _of_partitions(snapshot: Snapshot) -> Iterator[Finding]:
@@ -213,7 +212,8 @@ def rate_cell(topic: TopicSummary, history: History) -> Shown:
 
 
 def lag_cell(group: GroupSummary, history: History) -> Shown:
-    return Shown(number_text(group.lag), group.lag or 0, trend=partial(sparkline, history, (LAG, group.name)))
+    trend = None if group.is_partial else partial(sparkline, history, (LAG, group.name))
+    return Shown(number_text(group.lag), group.lag or 0, trend=trend)
 
 
 def queues_grid(table: Table) -> Grid:

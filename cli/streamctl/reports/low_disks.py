@@ -25,8 +25,9 @@ def low_disks(dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]) -> Iterato
             if is_low and (largest := _largest_topics(each)):
                 room = f"low on space, with {size_text(room_bytes)} left"
                 listed = ", ".join(f"{topic} ({size_text(size)})" for topic, size in largest.items())
-                text = f"{'full' if is_full else room}; its largest topics are {listed}"
-                yield TopicsNotice("log-dir", f"{number}:{each.path}", text, tuple(largest))
+                state = "full" if is_full else room
+                text = f"{state}; its largest topics are {listed}"
+                yield TopicsNotice("log-dir", f"{number}:{each.path}", text, tuple(largest), state)
 
 
 def _largest_topics(log_dir: LogDir) -> dict[str, int]:

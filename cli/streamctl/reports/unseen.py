@@ -60,13 +60,17 @@ def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -
     if (hidden := described.partitions - len(leaders)) <= 0:
         return
     if (offline := min(described.offline_partitions - leaders.count(0), hidden)) > 0:
-        text = f"no leader in {counted(offline, 'partition')} of topics that you may not describe"
-        yield Problem("cluster", described.cluster_id, text)
+        yield hidden_offline(described.cluster_id, offline)
     yield Notice(
         "cluster",
         described.cluster_id,
         f"could not check {counted(hidden, 'partition')} without `describe` on their topics",
     )
+
+
+def hidden_offline(cluster_id: str, partitions: int) -> Problem:
+    text = f"no leader in {counted(partitions, 'partition')} of topics that you may not describe"
+    return Problem("cluster", cluster_id, text)
 
 
 def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:

@@ -60,7 +60,7 @@ async def group(visit: Visit) -> Values:
     name = visit.required("name")
     diagnosis = await diagnose_group(visit.cluster, name)
     view, summary = diagnosis.group, (await visit.snapshot()).groups.get(name)
-    lines = {} if summary is None else {"lag": [(LAG, name)]}
+    lines = {} if summary is None or summary.is_partial else {"lag": [(LAG, name)]}
     if summary is not None and summary.lag is not None:
         summary = replace(summary, lag=view.lag, members=len(view.info.members))
     return {

@@ -83,7 +83,8 @@ def _charts(visit: Visit, snapshot: Snapshot) -> list[Chart]:
     rates = {each.name: each.rate for each in topics if not each.is_internal and each.rate is not None}
     produced = {"all topics": [(RATE, each.name) for each in topics if not each.is_internal]}
     # The lines are in the order of their names, so that their colors do not change with the ranking.
-    lags = {name: [(LAG, name)] for name in sorted(each.name for each in groups[:_TOP_LINES])}
+    charted = [each.name for each in groups if not each.is_partial][:_TOP_LINES]
+    lags = {name: [(LAG, name)] for name in sorted(charted)}
     disk = {"all replicas": [(DISK, each.name) for each in topics]}
     return [
         history_chart(history, span, "Records in per second", rate_text(sum(rates.values())), produced),

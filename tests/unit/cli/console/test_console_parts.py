@@ -25,6 +25,7 @@ from streamctl.console.summaries import findings
 from streamctl.console.topology import draw
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
+from streamctl.reports.problems import Notice
 from streamctl.reports.set_aside import of_doubts
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
@@ -271,7 +272,8 @@ def test_a_low_disk_names_its_topics_only_to_those_who_may_describe_them():
     snapshot = Summarizer().add(Reading(0, ClusterState(DescribeQuorumResponse(), [], [], {1: [low]}), {}))
     (finding,) = findings(snapshot.within(Scope({"orders", "secret"}, cluster=True)))
     assert "secret" in finding.text
-    assert findings(snapshot.within(Scope({"orders"}, cluster=True))) == []
+    (finding,) = findings(snapshot.within(Scope({"orders"}, cluster=True)))
+    assert finding.text == "Log directory 1:/d: low on space, with 1 B left."
 
 
 def test_each_finding_about_a_log_directory_is_a_sentence_and_a_notice_is_no_fault():
@@ -284,6 +286,13 @@ def test_each_finding_about_a_log_directory_is_a_sentence_and_a_notice_is_no_fau
     assert [each[:2] for each in findings(snapshot) if each.text.startswith("Log directory")] == [
         ("bad", "Log directory 1:/a is offline: I/O error."),
         ("bad", "Log directory 1:/b: 1 damaged log cannot take records (t:0): bad checksum."),
-        ("warn", "Log directory 1:/b: compaction is 9 B behind in t:0."),
-        ("warn", "Log directory 1:/b: low on space, with 1 B left; its largest topics are t (9 B)."),
+        ("idle", "Log directory 1:/b: compaction is 9 B behind in t:0."),
+        ("idle", "Log directory 1:/b: low on space, with 1 B left; its largest topics are t (9 B)."),
     ]
+
+
+def test_a_notice_about_a_server_is_no_fault():
+    state = ClusterState(
+        DescribeQuorumResponse(), [], [], {}, unseen=[Notice("broker", "1", "is near a limit")]
+    )
+    assert [each.tone for each in findings(Summarizer().add(Reading(0, state, {})))] == ["idle"]

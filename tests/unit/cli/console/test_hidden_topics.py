@@ -3,11 +3,13 @@
 import pytest
 
 from streamctl.console.snapshot import Reading, Scope, Summarizer
-from streamctl.console.summaries import findings
+from streamctl.console.summaries import findings, lag_cell
+from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
 from streamkeep_common.mirroring import RESTORE_LINK_PREFIX
 from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo
+from streamkeep_proto.v1.groups_pb2 import GroupInfo
 from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY, TOPIC_MIRROR
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
@@ -25,6 +27,7 @@ def of_topic(brokers=(), **fields):
 RESTORE = f"{RESTORE_LINK_PREFIX}2024-04-01T120000Z-0123456789abcdef"
 STATES = {
     "damaged": of_log(damage="/d/secret-0 has a wrong checksum"),
+    "corrupt": of_log(is_corrupt=True),
     "not compacted": of_log(compaction_backlog_bytes=1 << 30),
     "being restored": of_topic(mirror={"state": TOPIC_MIRROR, "link": RESTORE}),
     "held": of_topic(deletion_hold={"cause": HOLD_RECOVERY}),
@@ -49,3 +52,21 @@ def test_a_finding_names_a_topic_only_to_those_who_may_describe_it(state):
 def test_damage_to_a_hidden_topic_is_still_a_problem():
     (finding,) = shown(STATES["damaged"])
     assert finding.tone == "bad"
+
+
+def test_hidden_partitions_without_a_leader_are_counted():
+    (finding,) = shown(of_topic(partitions=[PartitionInfo(partition=each, replicas=[1]) for each in (0, 1)]))
+    assert finding.tone == "bad"
+    assert "no leader in 2 partitions of topics that you may not describe" in finding.text
+
+
+@pytest.mark.parametrize(("topics", "lag"), [({"orders", "secret"}, 782), ({"orders"}, 5), (set(), 0)])
+def test_a_groups_lag_rates_and_trend_tell_nothing_of_hidden_topics(topics, lag):
+    lags = [PartitionLag("orders", 0, None, 0, 0, 5), PartitionLag("secret", 0, None, 0, 0, 777)]
+    summarizer = Summarizer()
+    for time_s in (0, 10):
+        snapshot = summarizer.add(Reading(time_s, of_log(), {}, [GroupView(GroupInfo(group="g"), lags)]))
+    group, is_whole = snapshot.within(Scope(topics, {"g"})).groups["g"], "secret" in topics
+    assert (group.lag, set(group.topics)) == (lag, topics)
+    assert (group.rates is not None) == is_whole
+    assert (lag_cell(group, summarizer.history).trend is not None) == is_whole
