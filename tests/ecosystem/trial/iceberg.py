@@ -11,7 +11,7 @@ import re
 from tests.ecosystem.trial import orders
 from tests.ecosystem.trial.harness import HERE, Process, Program, Trial
 from tests.support.documents import blocks
-from tests.support.kafka.java import KAFKA, Jars
+from tests.support.kafka.java import CONNECT, Jars
 from tests.support.ports import reserve_address
 
 VERSION = "1.12.0"
@@ -28,7 +28,7 @@ STEP = 500
 
 
 def install() -> None:
-    KAFKA.fetch()
+    CONNECT.fetch()
     JARS.fetch()
 
 
@@ -46,7 +46,7 @@ def start_worker(trial: Trial) -> Process:
     (trial.folder / "plugins" / "iceberg").symlink_to(JARS.directory)
     files = trial.properties("worker", worker), trial.properties("iceberg", sink)
     main = "org.apache.kafka.connect.cli.ConnectStandalone"
-    return trial.start("worker", KAFKA.command(main, *files, jvm=trial.jvm, log_level="info"))
+    return trial.start("worker", CONNECT.command(main, *files, jvm=trial.jvm, log_level="info"))
 
 
 def committed_rows(trial: Trial, worker: Process) -> int:

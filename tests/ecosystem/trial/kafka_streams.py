@@ -10,11 +10,12 @@ from tests.ecosystem.trial.harness import Process, Program, Trial
 from tests.support.kafka.java import LOGGING, VERSION, Jars
 
 JARS = Jars(
-    f"kafka-streams-{VERSION}",
+    f"kafka-streams-smoke-test-{VERSION}",
     (
         f"org.apache.kafka:kafka-streams:{VERSION}",
         f"org.apache.kafka:kafka-streams:{VERSION}:test",
-        f"org.apache.kafka:kafka-clients:{VERSION}:test",
+        f"org.apache.kafka:kafka-streams:{VERSION}:test-fixtures",
+        f"org.apache.kafka:kafka-clients:{VERSION}:test-fixtures",
         *LOGGING,
     ),
 )

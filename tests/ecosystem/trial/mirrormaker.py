@@ -14,13 +14,9 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from tests.bench.peers.kafka import Kafka
 from tests.ecosystem.trial import orders
 from tests.ecosystem.trial.harness import TIMEOUT_S, Program, Trial
-from tests.support.kafka.java import KAFKA, LOGGING, VERSION, Jars
+from tests.support.kafka.java import CONNECT, CONNECT_VERSION, KAFKA, VERSION
 from tests.support.ports import reserve_address
 
-JARS = Jars(
-    f"mirrormaker-{VERSION}",
-    (*(f"org.apache.kafka:connect-{part}:{VERSION}" for part in ("mirror", "runtime", "json")), *LOGGING),
-)
 RECORDS = 1_500
 RETENTION_MS = "123456789"
 REPLICATED = ("", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.")
@@ -101,7 +97,7 @@ class Side:
 
 def install() -> None:
     KAFKA.fetch()
-    JARS.fetch()
+    CONNECT.fetch()
 
 
 def settings(kafka: Side, streamkeep: Side) -> dict[str, object]:
@@ -153,7 +149,7 @@ def check(trial: Trial) -> str:
         trial.wait_until(f"{side.name} accepts a commit", side.commit_all_orders)
     properties = trial.properties("mirrormaker", settings(kafka, streamkeep))
     main = "org.apache.kafka.connect.mirror.MirrorMaker"
-    trial.start("mirrormaker", JARS.command(main, properties, jvm=trial.jvm))
+    trial.start("mirrormaker", CONNECT.command(main, properties, jvm=trial.jvm))
     trial.wait_until(
         "both mirrored topics exist",
         lambda: kafka.has("streamkeep.orders") and streamkeep.has("kafka.orders"),
@@ -167,4 +163,4 @@ def check(trial: Trial) -> str:
     )
 
 
-MIRRORMAKER = Program("mirrormaker", VERSION, install, check)
+MIRRORMAKER = Program("mirrormaker", CONNECT_VERSION, install, check)

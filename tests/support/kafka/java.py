@@ -134,6 +134,16 @@ KAFKA = Jars(
 )
 """The broker, the command-line tools and Kafka Connect."""
 
+CONNECT_VERSION = "4.3.1"
+CONNECT = Jars(
+    f"connect-{CONNECT_VERSION}",
+    (
+        *(f"org.apache.kafka:connect-{part}:{CONNECT_VERSION}" for part in ("mirror", "runtime", "json")),
+        *LOGGING,
+    ),
+)
+"""MirrorMaker, and a Kafka Connect for Iceberg's sink, which needs a class that Kafka 4.4 has moved."""
+
 needs_kafka_tools = pytest.mark.skipif(
     not KAFKA.are_usable, reason="needs Java and Kafka's tools: run `python -m tests.support.kafka.java`"
 )
