@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from streamkeep_broker.log.compaction.segment_frames import Pace, SegmentFile, frames_of
+from streamkeep_broker.log.segment.files import LOG_SUFFIX, offset_path
+from streamkeep_broker.log.segment.frame_walk import BadFrameError
 from streamkeep_common.seams import Disk
 
 
@@ -17,6 +19,8 @@ class ScrubTask:
 
     directory: str
     segments: Sequence[SegmentFile]
+    start_offset: int = 0
+    """The records before it are deleted, so only their batches' headers are verified."""
 
 
 def scrub(disk: Disk, task: ScrubTask, pace: Pace) -> Iterator[dict[str, Any]]:
@@ -24,9 +28,14 @@ def scrub(disk: Disk, task: ScrubTask, pace: Pace) -> Iterator[dict[str, Any]]:
 
     Raises OSError, or BadFrameError for corrupt data.
     """
-    read = 0
+    read, directory = 0, Path(task.directory)
     for segment in task.segments:
-        for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
-            walk.payload(frame)
-            read += frame.header.frame_bytes
+        try:
+            for walk, frame in frames_of(disk, directory, segment, pace):
+                if frame.header.next_offset > task.start_offset:
+                    walk.payload(frame)
+                read += frame.header.frame_bytes
+        except BadFrameError as error:
+            path = offset_path(directory, segment[0], LOG_SUFFIX)
+            raise BadFrameError(error.position, f"{error.reason}, in {path}") from error
     yield {"bytes": read}

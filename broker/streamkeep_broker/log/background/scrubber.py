@@ -99,7 +99,8 @@ class Scrubber:
         """Verify the checksums of the log's segments, and mark the replica as damaged if one is wrong."""
         offset, end_offset = log.log_start_offset, log.flushed_end_offset
         while offset < end_offset and (segments := await _next_segments(log, offset)):
-            task = ScrubTask(directory=str(log.path), segments=[file_of(each) for each in segments])
+            files = [file_of(each) for each in segments]
+            task = ScrubTask(directory=str(log.path), segments=files, start_offset=log.log_start_offset)
             offset = segments[-1].next_offset
             fields = {"kind": SCRUB, "task": asdict(task), "rate_bytes": self._rate_bytes}
             async with aclosing(self._heavy_work.do(fields)) as results:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from unittest.mock import patch
 
 import pytest
 
@@ -59,3 +60,19 @@ def test_a_bad_sector_in_a_segment_is_damage_but_other_read_errors_are_not(
         await manager.stop()
 
     run_simulation(1, scenario)
+
+
+@replicated
+async def test_damage_is_reported_with_its_file_unless_its_records_are_deleted(cluster: Cluster) -> None:
+    await cluster.start()
+    await three_batches(cluster)
+    node, damages = cluster.leader, []
+    log = node.partition.log
+    end_of_first_batch = node.disk.file_size(segment(node)) // 3
+    node.disk.flip_bit(segment(node), end_of_first_batch - 1, 3)
+    with patch.object(type(log.owner), "log_damaged", lambda _, reason: damages.append(reason)):
+        await node.broker.logs.scrubber.scrub(log)
+        assert str(segment(node)) in damages.pop()
+        log.delete_records(1)
+        await node.broker.logs.scrubber.scrub(log)
+    assert damages == []
