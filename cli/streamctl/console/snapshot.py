@@ -88,7 +88,7 @@ class GroupSummary:
     """Whether topics were left out. The history is that of the whole group, and must then not be shown."""
 
     def within(self, topics: Collection[str]) -> GroupSummary:
-        """Return the totals of these topics alone. Their rates are unknown."""
+        """Return the totals of these topics alone. Their rates and progress are unknown."""
         seen = {name: lag for name, lag in self.lag_by_topic.items() if name in topics}
         if len(seen) == len(self.lag_by_topic):
             return self
@@ -97,7 +97,8 @@ class GroupSummary:
             topics=sorted(seen),
             lag=None if self.lag is None else sum(seen.values()),
             rates=None,
-            is_overdue=self.is_overdue and any(seen.values()),
+            is_overdue=False,
+            obstacle="",
             lag_by_topic=seen,
             is_partial=True,
         )

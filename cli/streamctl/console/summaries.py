@@ -172,6 +172,9 @@ def progress_sentence(group: GroupSummary) -> str:
     subject = f"Group {group.name}"
     if group.lag is None:
         return f"The lag of group {group.name} is unknown, because a broker did not respond."
+    if group.is_partial:
+        lag = f"is {plural(group.lag, 'record')} behind in the topics that you may describe, and also "
+        return f"{subject} {lag if group.topics else ''}reads topics that are hidden from you."
     if not group.lag:
         return f"{subject} has read all records."
     return f"{subject} is {plural(group.lag, 'record')} behind{_outlook(group)}."
@@ -192,7 +195,7 @@ def _outlook(group: GroupSummary) -> str:
 
 
 def progress_cell(group: GroupSummary) -> Shown:
-    if group.lag is None:
+    if group.lag is None or group.is_partial:
         return MISSING
     if not group.lag or (group.members and not group.is_overdue):
         return Shown("keeping up" if group.lag else "caught up", tone="good")

@@ -60,7 +60,8 @@ async def group(visit: Visit) -> Values:
     name = visit.required("name")
     diagnosis = await diagnose_group(visit.cluster, name)
     view, summary = diagnosis.group, (await visit.snapshot()).groups.get(name)
-    lines = {} if summary is None or summary.is_partial else {"lag": [(LAG, name)]}
+    lines = {} if summary is None else {"lag": [(LAG, name)]}
+    chart = history_chart(visit.console.sampler.history, visit.text("span"), "Lag", f"{view.lag:,}", lines)
     if summary is not None and summary.lag is not None:
         summary = replace(summary, lag=view.lag, members=len(view.info.members))
     return {
@@ -71,9 +72,7 @@ async def group(visit: Visit) -> Values:
         "causes": diagnosis.causes,
         "summary": summary,
         "topics": sorted({each.topic for each in view.partitions}),
-        "chart": history_chart(
-            visit.console.sampler.history, visit.text("span"), "Lag", f"{view.lag:,}", lines
-        ),
+        "chart": None if summary is not None and summary.is_partial else chart,
         "partitions": visit.listing(lag_table(view), "partitions"),
         "members": visit.listing(members_table(view.info.members), "members"),
         "is_shared": is_share_group(view.info),

@@ -2,8 +2,9 @@
 
 import pytest
 
+from streamctl.console.listing import MISSING
 from streamctl.console.snapshot import Reading, Scope, Summarizer
-from streamctl.console.summaries import findings, lag_cell
+from streamctl.console.summaries import findings, lag_cell, progress_cell, progress_sentence
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
 from streamkeep_common.mirroring import RESTORE_LINK_PREFIX
@@ -61,12 +62,16 @@ def test_hidden_partitions_without_a_leader_are_counted():
 
 
 @pytest.mark.parametrize(("topics", "lag"), [({"orders", "secret"}, 782), ({"orders"}, 5), (set(), 0)])
-def test_a_groups_lag_rates_and_trend_tell_nothing_of_hidden_topics(topics, lag):
+def test_a_groups_lag_and_progress_tell_nothing_of_hidden_topics(topics, lag):
     lags = [PartitionLag("orders", 0, None, 0, 0, 5), PartitionLag("secret", 0, None, 0, 0, 777)]
     summarizer = Summarizer()
     for time_s in (0, 10):
-        snapshot = summarizer.add(Reading(time_s, of_log(), {}, [GroupView(GroupInfo(group="g"), lags)]))
+        groups = [GroupView(GroupInfo(group="g", members=[{}]), lags)]
+        snapshot = summarizer.add(Reading(time_s, of_log(), {}, groups, {"g": "has not committed"}))
     group, is_whole = snapshot.within(Scope(topics, {"g"})).groups["g"], "secret" in topics
     assert (group.lag, set(group.topics)) == (lag, topics)
     assert (group.rates is not None) == is_whole
     assert (lag_cell(group, summarizer.history).trend is not None) == is_whole
+    assert group.is_falling_behind == is_whole
+    assert (progress_cell(group) is not MISSING) == is_whole
+    assert ("hidden from you" not in progress_sentence(group)) == is_whole
