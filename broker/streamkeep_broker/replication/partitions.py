@@ -155,11 +155,11 @@ class Partitions:
         """The number of assigned replicas that cannot be hosted or whose log directory is offline."""
         return len(self._failed) + sum(self._logs.directory_of(each.log).is_offline for each in self)
 
-    # --- metadata changes ---
-
     def corrupt_logs(self) -> set[PartitionLog]:
         """Return the logs that were found corrupt, and have not been replaced with another replica's copy."""
         return {each.log for each in self if self._reports.trouble(each).damage is Damage.CORRUPT}
+
+    # --- metadata changes ---
 
     def begin(self, image: ClusterImage) -> None:
         """Start hosting this broker's replicas, and remove the logs that are no longer assigned to it.

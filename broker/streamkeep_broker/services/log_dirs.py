@@ -25,12 +25,12 @@ class LogDirsService:
 
     async def describe(self, _request: DescribeLogDirsRequest, _call: CallInfo) -> DescribeLogDirsResponse:
         """Describe all directories and their logs, in configuration order."""
-        return DescribeLogDirsResponse(dirs=map(self._describe, self._logs.directories))
+        corrupt = self._corrupt()
+        return DescribeLogDirsResponse(dirs=[self._describe(it, corrupt) for it in self._logs.directories])
 
-    def _describe(self, directory: LogDirectory) -> LogDir:
+    def _describe(self, directory: LogDirectory, corrupt: Collection[PartitionLog]) -> LogDir:
         opened = [each for each in self._logs.open_directories if each.directory is directory]
         is_known = opened and self._logs.boot_id
-        corrupt = self._corrupt()
         return LogDir(
             directory_id=directory.id,
             path=str(directory.path),
