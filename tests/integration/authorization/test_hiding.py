@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -9,7 +10,6 @@ import pytest
 from streamkeep import Admin, Producer
 from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.errors import AuthorizationFailedError
-from streamkeep_broker.services.log_dirs import LogDirsService
 from streamkeep_common import methods
 from tests.integration.authorization.world import BROKER, COORDINATOR, simulated
 from tests.support.waiting import until
@@ -185,12 +185,11 @@ async def test_orphaned_logs_are_named_only_to_those_who_may_describe_the_cluste
         (log_dir,) = (await world.call(user, methods.DESCRIBE_LOG_DIRS)).dirs
         return log_dir.orphaned_logs
 
-    def with_an_orphan(self, directory, describe=LogDirsService._describe):
-        described = describe(self, directory)
-        described.orphaned_logs.append("secret-0.1.1.orphaned")
-        return described
+    (log_dir,) = (await world.call("admin", methods.DESCRIBE_LOG_DIRS)).dirs
+    world.brokers[1].kill()
+    world.brokers[1].disk.make_directories(Path(log_dir.path, "secret-0.1.1.orphaned"))
+    await world.start_broker(1)
 
     await world.allow("bob", "describe cluster")
-    with patch.object(LogDirsService, "_describe", with_an_orphan):
-        assert await seen_by("bob") == ["secret-0.1.1.orphaned"]
-        assert await seen_by("ann") == []
+    assert await seen_by("bob") == ["secret-0.1.1.orphaned"]
+    assert await seen_by("ann") == []
