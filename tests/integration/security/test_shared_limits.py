@@ -65,13 +65,19 @@ async def test_servers_have_room_when_clients_have_none(world, wire, named):
 
 
 async def test_a_leak_without_tls_is_named_before_the_descriptors_run_out(world, wire, monkeypatch):
-    before = open_descriptors()
-    monkeypatch.setattr(listeners, "open_descriptors", lambda: open_descriptors() - before)
+    def count_shortages():
+        # Other threads open and close descriptors too, so all assertions about a moment share one count.
+        nonlocal counted
+        counted = open_descriptors() - before
+        return len(admission.shortages())
+
+    before, counted = open_descriptors(), 0
+    monkeypatch.setattr(listeners, "open_descriptors", lambda: counted)
     own = {"listen": "127.0.0.1:0", "tls_mode": "off", "authentication": "anonymous"}
     await world.start(**{f"listeners.plain.{name}": text for name, text in own.items()})
     admission, (plain,) = world.listeners.admission, world.listeners.further
     leaked = []
-    while not admission.shortages():
+    while not count_shortages():
         assert len(leaked) < 160
         leaked.append(world.dial(None, address=plain.address))
         assert await principal(leaked[-1].open(wire)) == "User:ANONYMOUS"
@@ -80,7 +86,7 @@ async def test_a_leak_without_tls_is_named_before_the_descriptors_run_out(world,
     assert b'ratio{limit="open_files",principal="User:ANONYMOUS"}' in world.metrics.render()
     for channel in leaked:
         await channel.close()
-    await until(lambda: not admission.shortages())
+    await until(lambda: not count_shortages())
 
 
 async def test_all_listeners_share_the_descriptors(world, wire):
