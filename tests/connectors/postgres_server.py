@@ -33,9 +33,9 @@ SETTINGS = {
 
 def default_programs():
     if chosen := os.environ.get("POSTGRES_BIN"):
-        return Path(chosen).absolute()
+        return Path(chosen).resolve()
     if (NEWEST / "postgres").exists():
-        return NEWEST
+        return NEWEST.resolve()
     raise FileNotFoundError("PostgreSQL is not installed: run tests/connectors/servers.sh")
 
 
@@ -129,10 +129,6 @@ class PostgresServer:
         nobody = pwd.getpwnam("nobody")
         self._account = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         os.chown(self._folder, nobody.pw_uid, nobody.pw_gid)
-        if subprocess.call(["test", "-x", self.programs / "postgres"], **self._account):
-            # The checkout is in a private folder, such as /root.
-            copy = shutil.copytree(self.programs.parent, self._folder / "programs", symlinks=True)
-            self.programs = copy / "bin"
 
     def _initialize(self):
         if self._primary:

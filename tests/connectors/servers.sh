@@ -17,10 +17,26 @@ install_pgbouncer() {
   DEBIAN_FRONTEND=noninteractive apt-get -qqy install --no-install-recommends pgbouncer >"$servers/apt.log"
 }
 
+# Root runs PostgreSQL as nobody, who cannot enter a private checkout, such as one in /root. The programs hold
+# their own paths, so they cannot be copied: they are then installed in a temporary folder, and linked.
+install_postgresql() { # NAME VERSION
+  [ -x "$servers/$1/bin/postgres" ] && return
+  if [ "$(id -u)" != 0 ] || setpriv --reuid=nobody --clear-groups --regid="$(id -g nobody)" test -x "$servers"; then
+    from_conda_forge "$1" postgres "postgresql=$2"
+    return
+  fi
+  local outside
+  outside=$(mktemp -d -t streamkeep-postgresql.XXXXXX)
+  chmod 755 "$outside"
+  servers=$outside from_conda_forge "$1" postgres "postgresql=$2"
+  rm -rf "${servers:?}/$1"
+  ln -s "$outside/$1" "$servers/$1"
+}
+
 mkdir -p "$servers/bin"
 # Keep these versions equal to the ones in docs/guides/connect-postgres.md.
-from_conda_forge postgresql postgres postgresql=18
-from_conda_forge postgresql-oldest postgres postgresql=14
+install_postgresql postgresql 18
+install_postgresql postgresql-oldest 14
 install_pgbouncer
 if [ "${1:-all}" = all ]; then
   from_conda_forge minio minio minio-server
