@@ -15,14 +15,8 @@ QUICK = (
     "tests/integration/test_blocking.py",
 )
 """CI runs the `differing_files` of these. All of them should take at most four minutes on two cores."""
-RACY = (
-    "tests/integration/test_gateway_guide.py"
-    "::test_the_examples_for_node_serve_handlers_that_fail_block_and_restart",
-)
-"""These are left out, because they also fail now and then on the release's own code.
-
-This one waits in vain if the blocked member has records of both partitions that it must give up.
-"""
+RACY = ()
+"""The ids of tests that are left out, because they also fail now and then on the release's own code."""
 
 
 def differing_files(selection, release, today):
