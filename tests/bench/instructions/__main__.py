@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.bench.instructions import callgrind
+from tests.bench.instructions import baseline, callgrind
 from tests.bench.instructions.rows import GROUPS, ROWS
 from tests.support.release import PACKAGES, RELEASE, unpack_packages
 from tests.support.source import ROOT
@@ -65,7 +65,12 @@ def describe(costs):
 
 def compare(commit, groups):
     """Print each row beside the commit's, and return the ratios."""
-    (ours, theirs), ratios = measure([None, commit], groups), {}
+    cache, ratios = baseline.path_of(commit, groups), {}
+    if cache.exists():
+        (ours,), theirs = measure([None], groups), baseline.load(cache)
+    else:
+        ours, theirs = measure([None, commit], groups)
+        baseline.save(cache, theirs)
     print(f"{'instructions (system calls)':27}{'this checkout':>20}{commit:>20}   ratio")
     for name, costs in ours.items():
         ratios[name] = costs["instructions", ""] / theirs[name]["instructions", ""]
