@@ -461,7 +461,7 @@ SHAPES: Mapping[str, Shape] = {
         "last_backup_ms": "number?",
         "brokers": [{"id": "number", "problem": "text?"}],
         "partitions": [_PARTITION_TIER],
-        "problems": [{"kind": "text", "name": "text", "problem": "text"}],
+        "problems": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
     },
     "tier verify": {
         "url": "text",
@@ -665,8 +665,8 @@ SHAPES: Mapping[str, Shape] = {
     },
     "cluster health": {
         "healthy": "flag",
-        "problems": [{"kind": "text", "name": "text", "problem": "text"}],
-        "notices": [{"kind": "text", "name": "text", "problem": "text"}],
+        "problems": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
+        "notices": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
     },
     "cluster features": {
         "level": "number",

@@ -50,9 +50,7 @@ async def until_healthy(cluster: Cluster, *, timeout_s: float) -> list[Problem]:
 
 
 async def _out_of_sync(cluster: Cluster, found: list[Problem]) -> list[Awaited]:
-    names = sorted(
-        {each.name.rpartition(":")[0] for each in passing(found) if each.kind == "partition"} - {""}
-    )
+    names = sorted({topic for each in passing(found) if each.kind == "partition" for topic in each.topics})
     return [
         Awaited((topic.name, each.partition), broker, each.leader)
         for topic in (await cluster.admin.describe_topics(names) if names else ())

@@ -8,7 +8,7 @@ from streamctl.cluster import Cluster
 from streamctl.console.listing import topic_url
 from streamctl.console.summaries import Finding
 from streamctl.reports.problems import Problem
-from streamctl.reports.retention.notices import KIND, ReaderNotice, abridged
+from streamctl.reports.retention.notices import KIND, OF_READERS, abridged
 from streamctl.reports.retention.survey import retention_notices
 from streamkeep.errors import AuthenticationFailedError, StreamkeepError
 
@@ -30,19 +30,19 @@ async def check_retention(cluster: Cluster, topics: Collection[str]) -> list[Pro
 async def reader_findings(cluster: Cluster, name: str, topics: Collection[str]) -> list[Finding]:
     found = await check_retention(cluster, topics)
     return list(
-        retention_findings([it for it in found if it.name == name or not isinstance(it, ReaderNotice)])
+        retention_findings([it for it in found if it.name == name or it.health_kind not in OF_READERS])
     )
 
 
 def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
     shown: set[str] = set()
     for each in abridged([each for each in found if each.kind == KIND]):
-        if isinstance(each, ReaderNotice):
+        if each.health_kind in OF_READERS:
             command = "" if each.command in shown else each.command
             shown.add(command)
             ending = ":" if command else " the command above for this topic." if each.command else "."
-            text = f"Reader {each.name} {each.summary}{ending}"
-            yield Finding("idle", text, topic_url(each.topic, "groups"), "Topic", command)
+            text = f"Reader {each.name} {each.value('summary')}{ending}"
+            yield Finding("idle", text, topic_url(each.topics[0], "groups"), "Topic", command)
         else:
             text = each.problem.replace("`", "")
             yield Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/groups", "Groups")

@@ -11,11 +11,12 @@ from dataclasses import dataclass, field, replace
 
 from streamctl.console.history import DISK, LAG, RATE, History
 from streamctl.console.queue_series import QueueSeries
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
-from streamctl.reports.problems import Damage, Problem, TopicsNotice
+from streamctl.reports.problems import Problem
 from streamctl.reports.unseen import hidden_offline
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
@@ -159,9 +160,9 @@ class Snapshot:
         )
 
     def _problems_within(self, scope: Scope) -> list[Problem]:
-        seen = [_as_seen(each, scope) for each in self.problems if _is_visible(each, scope)]
-        hidden = (each for each in self.problems if each.kind == "partition" and not _is_visible(each, scope))
-        if scope.cluster and (offline := sum(each.problem.startswith("no leader") for each in hidden)):
+        seen = [each.as_seen_with(topics=scope.topics, cluster=scope.cluster) for each in self.problems]
+        hidden = [each for each, shown in zip(self.problems, seen, strict=True) if shown is None]
+        if scope.cluster and (offline := sum(each.health_kind is kinds.NO_LEADER for each in hidden)):
             seen.append(hidden_offline(self.quorum.cluster_id, offline))
         return [each for each in seen if each is not None]
 
@@ -170,27 +171,6 @@ def _tier_within(tier: TierStatus | None, scope: Scope) -> TierStatus | None:
     if tier is None or not scope.cluster:
         return None
     return replace(tier, partitions=[each for each in tier.partitions if each.topic in scope.topics])
-
-
-def topic_of(problem: Problem) -> str:
-    """Return the topic's name from a health problem that concerns one partition (`TOPIC:NUMBER`)."""
-    return problem.name.rpartition(":")[0]
-
-
-def _is_visible(problem: Problem, scope: Scope) -> bool:
-    if problem.kind == "partition" or (problem.kind == "tier" and topic_of(problem)):
-        return topic_of(problem) in scope.topics
-    if problem.kind == "rack":
-        return problem.name in scope.topics
-    return scope.cluster or (problem.kind == "broker" and problem.problem.startswith("fenced"))
-
-
-def _as_seen(problem: Problem, scope: Scope) -> Problem | None:
-    if isinstance(problem, Damage | TopicsNotice) and any(
-        each not in scope.topics for each in problem.topics
-    ):
-        return problem.without_names()
-    return problem
 
 
 class Summarizer:
@@ -222,7 +202,9 @@ class Summarizer:
         is_due = self._ends_s is None or now_s - since_s >= MIN_INTERVAL_S
         rates = self._topic_rates(reading, now_s - since_s) if is_due else self._latest_rates()
         state = reading.state
-        unread = [Problem("group", "all", reading.groups_error)] if reading.groups_error else []
+        unread = (
+            [kinds.GROUPS_UNCHECKED.of("all", reason=reading.groups_error)] if reading.groups_error else []
+        )
         self._latest = Snapshot(
             now_s,
             state.brokers,

@@ -14,22 +14,28 @@ from streamctl.console.charts import sparkline
 from streamctl.console.history import LAG, RATE, History
 from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, rate_text, topic_url, url
 from streamctl.console.rendering import number_text, plural
-from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
-from streamctl.reports.problems import Damage, Lasting, Notice, Problem, faults, notices
-from streamctl.reports.set_aside import SET_ASIDE
+from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem, faults, notices
 from streamctl.reports.table import Table
+from streamctl.reports.topics import Shortfall
 from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
 
 _PARTITION_STATES = {
-    "no leader": ("bad", "has no leader", "have no leader", "Records there can be neither read nor written."),
-    "under min ISR": (
+    Shortfall.NO_LEADER: (
+        "bad",
+        "has no leader",
+        "have no leader",
+        "Records there can be neither read nor written.",
+    ),
+    Shortfall.UNDER_MIN_ISR: (
         "bad",
         "has too few in-sync replicas",
         "have too few in-sync replicas",
         "Writes there fail.",
     ),
-    "under-replicated": (
+    Shortfall.UNDER_REPLICATED: (
         "warn",
         "is under-replicated",
         "are under-replicated",
@@ -41,6 +47,20 @@ _PARTITION_STATES = {
 Each has its severity (which sets its color), its wording for one and for several partitions, and a
 description of its effect.
 """
+_SHORTFALLS = {
+    kinds.NO_LEADER: Shortfall.NO_LEADER,
+    kinds.UNDER_MIN_ISR: Shortfall.UNDER_MIN_ISR,
+    kinds.UNDER_REPLICATED: Shortfall.UNDER_REPLICATED,
+    kinds.REPLICAS_SET_ASIDE: Shortfall.UNDER_REPLICATED,
+}
+_VERBS = {
+    kinds.BROKER_FENCED: " is ",
+    kinds.BROKER_OVERLOADED: " is ",
+    kinds.BROKER_UNRESPONSIVE: " ",
+    kinds.COORDINATOR_UNREACHABLE: " is ",
+    kinds.LOG_DIR_NOT_ONLINE: " is ",
+}
+"""What joins a subject and its message into a sentence. The other kinds get a colon."""
 _WORKLOADS = {
     "connector": ("Connector", "bad", "/connector", "/connectors"),
     "mirror": ("Mirror link", "bad", "/mirror", "/mirrors"),
@@ -64,7 +84,9 @@ class Finding(NamedTuple):
 def findings(snapshot: Snapshot) -> list[Finding]:
     """Return the cluster's problems, with one sentence for all partitions in the same state."""
     servers = [
-        _of_sickness(each) or _of_server(each) for each in snapshot.problems if each.kind != "partition"
+        _of_sickness(each) or _of_server(each)
+        for each in snapshot.problems
+        if each.health_kind not in _SHORTFALLS
     ]
     behind = [each for each in furthest_behind(snapshot.groups.values()) if each.is_falling_behind]
     losing = _of_groups([each for each in behind if each.loses_ground], "warn", "falling behind")
@@ -107,15 +129,15 @@ def _of_sickness(problem: Problem) -> Finding | None:
         return Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/cluster", "Cluster")
     if problem.kind == "replication":
         return Finding("idle", f"{text[:1].upper()}{text[1:]}.", url("/topics", sort="REPLICAS"), "Topics")
-    if text.startswith(SET_ASIDE):
+    if problem.health_kind is kinds.BROKER_SET_ASIDE:
         return Finding("warn", f"Broker {problem.name} is {text}.", "/cluster", "Cluster")
     return None
 
 
 def _of_server(problem: Problem) -> Finding:
-    if problem.kind == "group":
+    if problem.health_kind is kinds.GROUPS_UNCHECKED:
         return Finding(
-            "warn", f"The groups cannot be read: {problem.problem.rstrip('.')}.", "/groups", "Groups"
+            "warn", f"The groups cannot be read: {problem.value('reason').rstrip('.')}.", "/groups", "Groups"
         )
     text = problem.problem.rstrip(".")
     if problem.kind == "quorum":
@@ -129,20 +151,13 @@ def _of_server(problem: Problem) -> Finding:
         opening = f"The {problem.name} are" if problem.kind == "balance" else problem.name
         return Finding("idle", f"{opening} {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()
-    is_directory_state = problem.kind == "log-dir" and not isinstance(problem, Lasting | Damage)
-    is_state = is_directory_state or text.startswith(("fenced", "unreachable", "overloaded"))
-    verb = " is " if is_state else " " if text.startswith("does ") else ": "
-    tone = "idle" if isinstance(problem, Notice) else "bad"
+    verb, tone = _VERBS.get(problem.health_kind, ": "), "idle" if problem.is_notice else "bad"
     return Finding(tone, f"{subject} {problem.name}{verb}{text}.", "/cluster", "Cluster")
 
 
 def _of_partitions(snapshot: Snapshot) -> Iterator[Finding]:
     for state, (tone, singular, several, effect) in _PARTITION_STATES.items():
-        topics = [
-            topic_of(each)
-            for each in snapshot.problems
-            if each.kind == "partition" and each.problem.startswith(state)
-        ]
+        topics = _topics_with(state, snapshot)
         if not topics:
             continue
         is_one = len(set(topics)) == 1
@@ -157,10 +172,14 @@ def topic_states(snapshot: Snapshot) -> dict[str, Shown]:
     """Return each topic's STATE cell, which shows its worst partition's state. Worse states sort last."""
     states = defaultdict(lambda: Shown("ok", 0, tone="good"))
     for rank, (state, (tone, *_)) in enumerate(reversed(_PARTITION_STATES.items()), 1):
-        for problem in snapshot.problems:
-            if problem.kind == "partition" and problem.problem.startswith(state):
-                states[topic_of(problem)] = Shown(state, rank, tone=tone)
+        for topic in _topics_with(state, snapshot):
+            states[topic] = Shown(state.value, rank, tone=tone)
     return states
+
+
+def _topics_with(shortfall: Shortfall, snapshot: Snapshot) -> list[str]:
+    """Return the topic of each partition that has this shortfall."""
+    return [each.topics[0] for each in snapshot.problems if _SHORTFALLS.get(each.health_kind) is shortfall]
 
 
 def furthest_behind(groups: Iterable[GroupSummary]) -> list[GroupSummary]:

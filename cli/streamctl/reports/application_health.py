@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem
 from streamctl.text import counted, seconds_text
 from streamkeep import CommittedOffset
 from streamkeep.streams.engine.task import OffsetMetadata
@@ -19,9 +20,9 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
 
 _FINDINGS = {
-    "late": ("late record", "its log names the step and the remedy"),
-    "skipped": ("skipped record", "its log has the errors"),
-    "dead letters": ("dead letter", "they are in the topic that its errors= names"),
+    "late": ("late record", kinds.APPLICATION_LATE_RECORDS),
+    "skipped": ("skipped record", kinds.APPLICATION_SKIPPED_RECORDS),
+    "dead letters": ("dead letter", kinds.APPLICATION_DEAD_LETTERS),
 }
 
 
@@ -30,7 +31,7 @@ async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Pr
     committed = await cluster.admin.list_group_offsets(names)
     now_ms = cluster.client.clock.now_ms()
     found: list[Problem] = [
-        Notice("application", name, f"cannot be checked: {error.message or error}")
+        kinds.APPLICATION_UNCHECKED.of(name, reason=error.message or error)
         for name, error in committed.failed.items()
         if not isinstance(error, UnknownGroupError | AuthorizationFailedError)
     ]
@@ -39,7 +40,7 @@ async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Pr
     return found
 
 
-def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -> Iterator[Notice]:
+def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -> Iterator[Problem]:
     records, last_ms = Counter[str](), Counter[str]()
     for offset in offsets:
         with suppress(msgspec.DecodeError):  # An operator or another program has committed it.
@@ -47,7 +48,7 @@ def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -
                 if loss.is_recent(now_ms):
                     records[kind] += loss.records
                     last_ms[kind] = max(last_ms[kind], min(loss.last_ms, now_ms))
-    for kind, (noun, advice) in _FINDINGS.items():
+    for kind, (noun, notice) in _FINDINGS.items():
         if records[kind]:
             age = seconds_text((now_ms - last_ms[kind]) / 1_000)
-            yield Notice("application", name, f"{counted(records[kind], noun)}, the last {age} ago; {advice}")
+            yield notice.of(name, amount=counted(records[kind], noun), age=age)

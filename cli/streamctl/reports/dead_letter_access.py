@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem
 from streamctl.reports.queues import list_queues
 from streamctl.text import seconds_text
 from streamkeep import StreamkeepError
@@ -49,15 +50,11 @@ async def access_notices(cluster: Cluster, topics: Collection[str], *, timeout_s
     return list(widened([*queues, *programs], acls, set(topics)))
 
 
-def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str]) -> Iterator[Notice]:
+def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str]) -> Iterator[Problem]:
     for kind, name, source, letters in sorted(routes):
         if source in topics and letters in topics and (gaining := new_readers(source, acls, letters, acls)):
-            yield Notice(
-                kind,
-                name,
-                f"{', '.join(gaining)} may read its dead letters in {letters}, but not the topic {source} "
-                "that they copy; use another dead-letter topic, or narrow the rules that "
-                f"`streamctl acl list --topic {letters}` shows",
+            yield kinds.DEAD_LETTERS_EXPOSED[kind].of(
+                name, principals=", ".join(gaining), letters=letters, source=source
             )
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.balance import target_replicas
-from streamctl.reports.problems import Notice, TopicsNotice
+from streamctl.reports.problems import Problem
 from streamctl.text import counted
 from streamkeep_common.balance import machine_count
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
@@ -15,7 +16,7 @@ TOPICS_NAMED = 10
 
 def few_replicas(
     brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo], default: int
-) -> Iterator[Notice]:
+) -> Iterator[Problem]:
     """Yield at most one notice. Internal topics are left out, because they grow by themselves."""
     wanted = min(default, machine_count([each for each in brokers if not each.draining]))
     factors = sorted(
@@ -27,8 +28,11 @@ def few_replicas(
         return
     listed = [f"{name} has {counted(factor, 'replica')}" for name, factor in few.items()][:TOPICS_NAMED]
     listed += [f"and {len(few) - TOPICS_NAMED} more have too few"] if len(few) > TOPICS_NAMED else []
-    text = (
-        f"a new topic gets {wanted} replicas, but {', '.join(listed)}; unless that is intended, run "
-        f"`streamctl topic alter {factors[0][1]} --replication-factor {wanted}`"
+    yield kinds.FEW_REPLICAS.of(
+        "topics",
+        topics=few,
+        wanted=wanted,
+        factors=", ".join(listed),
+        first=factors[0][1],
+        others=", and so on" if len(few) > 1 else "",
     )
-    yield TopicsNotice("replication", "topics", text + (", and so on" if len(few) > 1 else ""), tuple(few))

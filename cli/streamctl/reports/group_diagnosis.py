@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 from streamctl.cluster import Cluster
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import Cause
 from streamctl.reports.share_groups import queue_problems
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -63,7 +63,7 @@ class Diagnosis:
     """
 
     group: GroupView
-    causes: Sequence[Problem]
+    causes: Sequence[Cause]
 
     def summary(self) -> str:
         """Summarize the diagnosis in one sentence."""
@@ -97,7 +97,7 @@ async def diagnose_group(cluster: Cluster, name: str) -> Diagnosis:
     return Diagnosis(view, causes(view, RealClock().now_ms(), transactions))
 
 
-def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Problem]:
+def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Cause]:
     """Return the problems that may be slowing a consumer group down or blocking it, if there are any."""
     return [
         *_of_members(view, now_ms),
@@ -114,14 +114,14 @@ def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction]
     ]
 
 
-def _of_members(view: GroupView, now_ms: int) -> Iterator[Problem]:
+def _of_members(view: GroupView, now_ms: int) -> Iterator[Cause]:
     info = view.info
     is_kafka = info.HasField("classic") or is_share_group(info)
     for member in info.members:
         limit_ms = member.session_timeout_ms / 2 if is_kafka else SILENT_S * 1_000
         if member.silent_ms >= limit_ms:
             timeout = seconds_text(member.session_timeout_ms / 1_000)
-            yield Problem(
+            yield Cause(
                 "members",
                 _name(member),
                 f"has sent no heartbeat for {_duration(member.silent_ms)}; its partitions are "
@@ -129,12 +129,12 @@ def _of_members(view: GroupView, now_ms: int) -> Iterator[Problem]:
             )
     if not info.members:
         last = f"; {_departure_text(info.departures[0], now_ms)}" if info.departures else ""
-        yield Problem("members", info.group, f"the group has no members{last}")
+        yield Cause("members", info.group, f"the group has no members{last}")
         return
     for departure in info.departures:
         is_recent = now_ms - departure.time_ms < RECENT_S * 1_000
         if is_recent and departure.reason in (STOPPED_PROCESSING, SILENT, MISSED_REBALANCE):
-            yield Problem("members", info.group, _departure_text(departure, now_ms))
+            yield Cause("members", info.group, _departure_text(departure, now_ms))
             return
 
 
@@ -144,21 +144,21 @@ def _departure_text(departure: Departure, now_ms: int) -> str:
     return f"{who} left {_duration(now_ms - departure.time_ms)} ago: {why}"
 
 
-def _of_processing(view: GroupView) -> Iterator[Problem]:
+def _of_processing(view: GroupView) -> Iterator[Cause]:
     for member in view.info.members:
         if member.processing_ms < BUSY_S * 1_000:
             continue
         until = ""
         if member.max_processing_ms:
             until = f"; after {_duration(member.max_processing_ms)} it leaves the group"
-        yield Problem(
+        yield Cause(
             "processing",
             _name(member),
             f"has been busy with the same records for {_duration(member.processing_ms)}{until}",
         )
 
 
-def _of_commits(view: GroupView, now_ms: int) -> Iterator[Problem]:
+def _of_commits(view: GroupView, now_ms: int) -> Iterator[Cause]:
     """Report the Kafka clients that have unread records and do not commit. They never report being busy."""
     if not view.info.HasField("classic") or view.info.state != GROUP_STABLE:
         return
@@ -167,7 +167,7 @@ def _of_commits(view: GroupView, now_ms: int) -> Iterator[Problem]:
         last_ms = max((each.commit_time_ms for each in own), default=0)
         behind = [TopicPartition(each.topic, each.partition) for each in own if each.lag]
         if behind and last_ms and now_ms - last_ms >= UNCOMMITTED_S * 1_000:
-            yield Problem(
+            yield Cause(
                 "processing",
                 _name(member),
                 f"has committed nothing for {_duration(now_ms - last_ms)}, with records left in "
@@ -175,7 +175,7 @@ def _of_commits(view: GroupView, now_ms: int) -> Iterator[Problem]:
             )
 
 
-def _of_rebalance(view: GroupView) -> Iterator[Problem]:
+def _of_rebalance(view: GroupView) -> Iterator[Cause]:
     names = member_names(view.info.members)
     for member in view.info.members:
         if not member.releasing or member.releasing_ms < WAIT_S * 1_000:
@@ -186,7 +186,7 @@ def _of_rebalance(view: GroupView) -> Iterator[Problem]:
             for each in view.info.members
             if set(partitions_of(each.target)) & set(released)
         ]
-        yield Problem(
+        yield Cause(
             "rebalance",
             _name(member),
             f"has not released {_partitions_text(released)}, revoked {_duration(member.releasing_ms)} ago"
@@ -194,13 +194,13 @@ def _of_rebalance(view: GroupView) -> Iterator[Problem]:
         )
 
 
-def _of_classic_rebalance(view: GroupView) -> Iterator[Problem]:
+def _of_classic_rebalance(view: GroupView) -> Iterator[Cause]:
     classic, names = view.info.classic, member_names(view.info.members)
     if classic.waiting_ms < WAIT_S * 1_000:
         return
     task = "sent the assignment" if view.info.state == GROUP_ASSIGNING else "rejoined"
     for member_id in classic.awaited_members:
-        yield Problem(
+        yield Cause(
             "rebalance",
             names[member_id],
             f"has not {task} for {_duration(classic.waiting_ms)}, and the group waits up to "
@@ -208,22 +208,22 @@ def _of_classic_rebalance(view: GroupView) -> Iterator[Problem]:
         )
 
 
-def _of_leaders(view: GroupView) -> Iterator[Problem]:
+def _of_leaders(view: GroupView) -> Iterator[Cause]:
     for each in view.partitions:
         if not each.has_leader:
-            yield Problem("leader", f"{each.topic}:{each.partition}", "has no leader, so it cannot be read")
+            yield Cause("leader", f"{each.topic}:{each.partition}", "has no leader, so it cannot be read")
 
 
 def _of_transactions(
     view: GroupView, transactions: Sequence[OpenTransaction], now_ms: int
-) -> Iterator[Problem]:
+) -> Iterator[Cause]:
     for transactional_id in view.info.pending_transactions:
-        yield Problem("transaction", transactional_id, "must end before partitions can be reassigned")
+        yield Cause("transaction", transactional_id, "must end before partitions can be reassigned")
     for each in transactions:
         open_ms = max(0, now_ms - each.start_time_ms)
         if each.transactional_id is None or open_ms >= OPEN_S * 1_000:
             without_id = "hanging" if each.transactional_id is None else "ID hidden by ACLs"
-            yield Problem(
+            yield Cause(
                 "transaction",
                 each.transactional_id or f"producer {each.producer_id}, {without_id}",
                 f"has been open for {_duration(open_ms)}, and stops read-committed readers of"
@@ -231,10 +231,10 @@ def _of_transactions(
             )
 
 
-def _of_retention(view: GroupView) -> Iterator[Problem]:
+def _of_retention(view: GroupView) -> Iterator[Cause]:
     for each in view.partitions:
         if each.committed is not None and each.earliest is not None and each.committed < each.earliest:
-            yield Problem(
+            yield Cause(
                 "retention",
                 f"{each.topic}:{each.partition}",
                 f"{counted(each.earliest - each.committed, 'record')} from offset "
@@ -243,19 +243,19 @@ def _of_retention(view: GroupView) -> Iterator[Problem]:
             )
 
 
-def _of_topics(view: GroupView) -> Iterator[Problem]:
+def _of_topics(view: GroupView) -> Iterator[Cause]:
     for topic in view.info.missing_topics:
-        yield Problem("topics", topic, "is subscribed to, but does not exist")
+        yield Cause("topics", topic, "is subscribed to, but does not exist")
     for pattern in view.info.idle_patterns:
-        yield Problem("topics", pattern, "is subscribed to, but no topic matches it")
+        yield Cause("topics", pattern, "is subscribed to, but no topic matches it")
 
 
-def _of_idle_members(view: GroupView) -> Iterator[Problem]:
+def _of_idle_members(view: GroupView) -> Iterator[Cause]:
     idle = [member for member in view.info.members if not member.assigned and not member.target]
     awaits_assignment = view.info.HasField("classic") and view.info.state != GROUP_STABLE
     if idle and view.partitions and not awaits_assignment and not is_share_group(view.info):
         partitions, members = len(view.partitions), len(view.info.members)
-        yield Problem(
+        yield Cause(
             "partitions",
             ", ".join(map(_name, idle)),
             f"idle, with no partition to read: {counted(partitions, 'partition')} for"

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.groups import partitions_of
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.problems import Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
@@ -59,7 +60,7 @@ async def group_problems(cluster: Cluster) -> list[Problem]:
         await asyncio.sleep(SAMPLE_INTERVAL_S)
         return list(falling_behind(before, await _lags(cluster)))
     except StreamkeepError as error:
-        return [Problem("group", "all", f"cannot determine the lag: {error.message or error}")]
+        return [kinds.GROUPS_UNCHECKED.of("all", reason=error.message or error)]
 
 
 async def _lags(cluster: Cluster) -> dict[str, Lag]:
@@ -158,7 +159,7 @@ def falling_behind(before: Mapping[str, Lag], after: Mapping[str, Lag]) -> Itera
         more, left = lag.records - before.get(name, lag).records, counted(lag.records, "record")
         why = f", and {lag.obstacle}" if lag.obstacle else ""
         if lag.is_behind and more > 0 and lag.obstacle != NEVER_COMMITTED:
-            growth = f"growing by {round(more / SAMPLE_INTERVAL_S)} per second"
-            yield Problem("group", name, f"{left} behind, {growth}{why}")
+            rate = round(more / SAMPLE_INTERVAL_S)
+            yield kinds.GROUP_FALLING_BEHIND.of(name, amount=left, rate=rate, obstacle=why)
         elif lag.is_behind and lag.obstacle:
-            yield Notice("group", name, f"{left} behind{why}")
+            yield kinds.GROUP_STUCK.of(name, amount=left, obstacle=why)

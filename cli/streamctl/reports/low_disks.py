@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from streamctl.reports.problems import Problem, TopicsNotice
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem
 from streamctl.text import size_text
 from streamkeep import StreamkeepError
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
@@ -26,8 +27,9 @@ def low_disks(dirs: Mapping[int, Sequence[LogDir] | StreamkeepError]) -> Iterato
                 room = f"low on space, with {size_text(room_bytes)} left"
                 listed = ", ".join(f"{topic} ({size_text(size)})" for topic, size in largest.items())
                 state = "full" if is_full else room
-                text = f"{state}; its largest topics are {listed}"
-                yield TopicsNotice("log-dir", f"{number}:{each.path}", text, tuple(largest), state)
+                yield kinds.LOG_DIR_LOW.of(
+                    f"{number}:{each.path}", topics=largest, state=state, largest=listed
+                )
 
 
 def _largest_topics(log_dir: LogDir) -> dict[str, int]:

@@ -1,78 +1,143 @@
-"""The problems that `cluster health`, `group explain` and the console report, and their output."""
+"""Health's findings as data: who may see each, and how they are printed. This module performs no I/O.
+
+`health_kinds.py` declares the kinds. Code that treats some findings differently looks at their kind or their
+subject, and never at their wording.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
 
 from streamctl.reports.table import Table
+from streamkeep_common.findings import Finding, Kind, Severity
+
+
+class Audience(Enum):
+    """Who may see a finding that was made with somebody else's credentials, such as the console's."""
+
+    CALLER = auto()
+    """Nobody. Such a check must run with each user's own credentials."""
+    EVERYONE = auto()
+    CLUSTER = auto()
+    """Those who may describe the cluster."""
+    TOPICS = auto()
+    """Those who may describe the finding's topics."""
+    CLUSTER_AND_TOPICS = auto()
+    """Those who may describe both."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthKind(Kind):
+    """A kind of finding about a cluster's health. Any severity above a notice makes the cluster unhealthy."""
+
+    category: str
+    """What its findings are about, such as a broker or a partition."""
+    audience: Audience = Audience.CALLER
+    is_passing: bool = False
+    """Whether it may end by itself, as after a restart, so that `cluster health --wait` waits for that."""
+    without_topics: str = ""
+    """The template for those who may describe the cluster, but not the topics. If empty, they see nothing."""
+
+    def of(self, name: object, *, topics: Iterable[str] = (), **values: object) -> Problem:
+        """Return a finding about the subject `name`. `topics` are all that its name or message can reveal."""
+        finding = self(topic=None, partition=None, group=None, item=name, offsets=None, **values)
+        return Problem(self, finding, tuple(topics), self.is_passing)
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A problem, and the `name` of what it affects. `kind` is a category such as broker or partition."""
+    """One of health's findings. `kind`, `name`, `problem` and `code` are the fields of its JSON form."""
+
+    health_kind: HealthKind
+    finding: Finding
+    topics: tuple[str, ...]
+    is_passing: bool
+
+    @property
+    def kind(self) -> str:
+        return self.health_kind.category
+
+    @property
+    def name(self) -> str:
+        return self.finding.item or ""
+
+    @property
+    def problem(self) -> str:
+        return self.finding.text
+
+    @property
+    def code(self) -> str:
+        return self.finding.code
+
+    @property
+    def is_notice(self) -> bool:
+        """Whether it is worth listing, but is normal in a working cluster, and so leaves it healthy."""
+        return self.finding.severity is Severity.NOTICE
+
+    @property
+    def command(self) -> str:
+        """The remedy that the console offers for copying, or "" if it was made without one."""
+        return dict(self.finding.values).get("command", "")
+
+    def value(self, name: str) -> str:
+        """Return one of the values that it was made with."""
+        return dict(self.finding.values)[name]
+
+    def as_seen_with(self, *, topics: Collection[str], cluster: bool) -> Problem | None:
+        """Return what is left of it for a user who may describe these `topics`, and perhaps the `cluster`."""
+        kind = self.health_kind
+        sees_topics = bool(self.topics) and all(each in topics for each in self.topics)
+        is_allowed = {
+            Audience.CALLER: False,
+            Audience.EVERYONE: True,
+            Audience.CLUSTER: cluster,
+            Audience.TOPICS: sees_topics,
+            Audience.CLUSTER_AND_TOPICS: cluster and sees_topics,
+        }
+        if is_allowed[kind.audience]:
+            return self
+        if cluster and kind.without_topics:
+            reworded = replace(self.finding, kind=replace(kind, template=kind.without_topics))
+            return replace(self, finding=reworded, topics=())
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """A reason for one group's lag, as `group explain` gives it. It is printed like a `Problem`."""
 
     kind: str
     name: str
     problem: str
 
 
-@dataclass(frozen=True, slots=True)
-class Lasting(Problem):
-    """A problem that stays until somebody acts, so that there is no use in waiting for it to end."""
-
-
-@dataclass(frozen=True, slots=True)
-class Notice(Lasting):
-    """Something that is worth listing, but is normal in a working cluster, and so leaves it healthy."""
-
-
-@dataclass(frozen=True, slots=True)
-class TopicsNotice(Notice):
-    """A notice that names `topics`. A user who may not describe all of them sees only `unnamed`, if any."""
-
-    topics: Sequence[str]
-    unnamed: str = ""
-
-    def without_names(self) -> Problem | None:
-        return Notice(self.kind, self.name, self.unnamed) if self.unnamed else None
-
-
-@dataclass(frozen=True, slots=True)
-class Damage(Problem):
-    """Damaged logs of `topics`. A user who may not describe all of them learns only that there is damage."""
-
-    topics: Sequence[str]
-
-    def without_names(self) -> Problem:
-        return Problem(self.kind, self.name, "damaged in topics that you may not describe")
-
-
 def faults(found: Sequence[Problem]) -> list[Problem]:
     """Return the problems that make a cluster unhealthy."""
-    return [each for each in found if not isinstance(each, Notice)]
+    return [each for each in found if not each.is_notice]
 
 
 def notices(found: Sequence[Problem]) -> list[Problem]:
-    return [each for each in found if isinstance(each, Notice)]
+    return [each for each in found if each.is_notice]
 
 
 def passing(found: Sequence[Problem]) -> list[Problem]:
     """Return the problems that may end by themselves, as they do after a restart."""
-    return [each for each in found if not isinstance(each, Lasting)]
+    return [each for each in found if each.is_passing]
 
 
 def health_fields(found: Sequence[Problem]) -> dict[str, object]:
     return {
         "healthy": not faults(found),
-        "problems": [_fields(each) for each in faults(found)],
-        "notices": [_fields(each) for each in notices(found)],
+        "problems": [problem_fields(each) for each in faults(found)],
+        "notices": [problem_fields(each) for each in notices(found)],
     }
 
 
-def _fields(found: Problem) -> dict[str, str]:
-    return {"kind": found.kind, "name": found.name, "problem": found.problem}
+def problem_fields(found: Problem) -> dict[str, str]:
+    return {"kind": found.kind, "name": found.name, "problem": found.problem, "code": found.code}
 
 
-def problems_table(found: Sequence[Problem]) -> Table:
+def problems_table(found: Sequence[Problem | Cause]) -> Table:
     return Table(("WHAT", "NAME", "PROBLEM"), [(each.kind, each.name, each.problem) for each in found])

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from streamctl.reports.problems import Lasting, Notice, Problem
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem
 from streamctl.text import id_list, seconds_text
 
 if TYPE_CHECKING:
@@ -18,11 +18,6 @@ if TYPE_CHECKING:
 SET_ASIDE = "set aside"
 ASK_FENCED_S = 1.5
 """A fenced broker is usually down, so a report does not wait long for it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Spared(Lasting):
-    """A partition that takes writes, and lacks only replicas that are set aside."""
 
 
 def set_aside_ids(brokers: Iterable[BrokerInfo]) -> set[int]:
@@ -60,14 +55,11 @@ async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -
 
     if described.feature_level < SET_ASIDE_FEATURE_LEVEL or described.stale:
         return []
-    off = Notice(
-        "link", "all", "links and disks are not checked; `streamctl cluster set-aside on` resumes that"
-    )
+    off = kinds.LINK_CHECKS_OFF.of("all")
     try:
         doubts = await cluster.admin.list_doubts()
     except StreamkeepError as error:
-        text = f"could not check the links and disks: {error.message or error}"
-        return [Notice("link", "all", text)]
+        return [kinds.LINKS_UNCHECKED.of("all", reason=error.message or error)]
     causes = await asyncio.gather(*(_why_fenced(cluster, each) for each in described.brokers if each.fenced))
     if described.set_aside_disabled:
         return [off, *filter(None, causes), *(each for each in of_doubts(doubts) if each.kind == "broker")]
@@ -81,28 +73,26 @@ async def _why_fenced(cluster: Cluster, broker: BrokerInfo) -> Problem | None:
     from streamkeep_proto.v1.broker_pb2 import STALLED
 
     name, machine = str(broker.broker_id), broker.address.rpartition(":")[0]
-    running = f"broker {name} is fenced, but running on {machine}"
     try:
         async with asyncio.timeout(ASK_FENCED_S):
             dirs = await cluster.admin.describe_log_dirs(broker.broker_id)
     except AuthenticationFailedError as error:
-        return Notice("link", name, f"{running}: {error.message or error}")
+        return kinds.BROKER_CUT_OFF.of(name, machine=machine, reason=error.message or error)
     except (StreamkeepError, TimeoutError):
         return None
     if stalled := [each.path for each in dirs if each.state == STALLED]:
-        return Notice("disk", name, f"{running}, where flushes of {stalled[0]} do not end")
-    return Notice(
-        "link", name, f"{running}: unless it is starting or stopping, it cannot reach the coordinators"
-    )
+        return kinds.DISK_STALLED.of(name, machine=machine, path=stalled[0])
+    reason = "unless it is starting or stopping, it cannot reach the coordinators"
+    return kinds.BROKER_CUT_OFF.of(name, machine=machine, reason=reason)
 
 
 def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:
     """Yield notices, because a slow disk or a closed port may be deliberate, and partitions show any harm."""
     from streamkeep_proto.v1.vitals_pb2 import ABSENT_BROKER, DOUBTFUL_DISK
 
-    kinds = {DOUBTFUL_DISK: "disk", ABSENT_BROKER: "broker"}
+    kind_of = {DOUBTFUL_DISK: kinds.DISK_DOUBTFUL, ABSENT_BROKER: kinds.BROKER_ABSENT}
     for each in doubts:
-        yield Notice(kinds.get(each.kind, "link"), id_list(each.broker_ids), each.text)
+        yield kind_of.get(each.kind, kinds.LINK_DOUBTFUL).of(id_list(each.broker_ids), reason=each.text)
 
 
 class StandIns:
@@ -117,14 +107,16 @@ class StandIns:
         self._goals: dict[str, int] = {}
 
     async def review(self, found: list[Problem]) -> list[Problem]:
-        """Return the problems, of which the `Spared` ones are worth waiting for if a replica is behind."""
-        spared = [each for each in found if isinstance(each, Spared)]
+        """Return the problems, in which a replica that is set aside is worth waiting for if it is behind."""
+        spared = [each for each in found if each.health_kind is kinds.REPLICAS_SET_ASIDE]
         if not spared:
             return found
-        ready = await self._caught_up({each.name.rpartition(":")[0] for each in spared})
+        ready = await self._caught_up({topic for each in spared for topic in each.topics})
         return [
-            Problem(each.kind, each.name, f"{each.problem}, which has not caught up")
-            if isinstance(each, Spared) and each.name not in ready
+            kinds.UNDER_REPLICATED.of(
+                each.name, topics=each.topics, state=f"{each.problem}, which has not caught up"
+            )
+            if each.health_kind is kinds.REPLICAS_SET_ASIDE and each.name not in ready
             else each
             for each in found
         ]

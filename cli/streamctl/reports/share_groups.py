@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import Cause
 from streamctl.reports.queues import QueueView, describe_queues, findings
 from streamctl.reports.table import Cell, Table
 from streamkeep import StreamkeepError, TopicPartition
@@ -59,7 +59,7 @@ def queues_table(queues: Sequence[QueueInfo]) -> Table:
     return Table(columns, rows, optional=["TOPIC"])
 
 
-def queue_problems(queues: Iterable[QueueInfo], now_ms: int) -> Iterator[Problem]:
+def queue_problems(queues: Iterable[QueueInfo], now_ms: int) -> Iterator[Cause]:
     for info in queues:
         for finding in findings(QueueView(info, None, now_ms)):
-            yield Problem("queue", info.queue, f"reports: {finding}")
+            yield Cause("queue", info.queue, f"reports: {finding}")

@@ -7,7 +7,8 @@ from dataclasses import asdict
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from streamctl.reports.problems import Lasting, Problem
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem, problem_fields
 from streamctl.reports.table import Table
 from streamctl.text import counted, duration_text, seconds_text, size_text
 from streamkeep import StreamkeepError
@@ -32,20 +33,22 @@ async def read_tier(cluster: Cluster) -> TierStatus | StreamkeepError:
 def tier_problems(status: TierStatus | StreamkeepError) -> Iterator[Problem]:
     """Yield the bucket's problems, and one problem for all partitions of a topic that are in one state."""
     if isinstance(status, StreamkeepError):
-        yield Problem("tier", "bucket", f"cannot be checked: {status.message or status}")
+        yield kinds.TIER_UNCHECKED.of("bucket", reason=status.message or status)
         return
     if status.is_held:  # which is why every partition waits
-        yield from (Lasting("tier", "bucket", text) for text in status.bucket_problems)
+        yield from (kinds.BUCKET_HELD.of("bucket", reason=text) for text in status.bucket_problems)
         return
-    yield from (Problem("tier", "bucket", text) for text in status.bucket_problems)
+    yield from (kinds.BUCKET_UNUSABLE.of("bucket", reason=text) for text in status.bucket_problems)
     if status.sweep_problem:
-        yield Lasting("tier", "bucket", f"a deleted topic stays in the bucket: {status.sweep_problem}")
+        yield kinds.SWEEP_FAILING.of("bucket", reason=status.sweep_problem)
     troubled = sorted((each for each in status.partitions if each.has_problem), key=_topic_and_state)
     for (topic, state), group in groupby(troubled, _topic_and_state):
         first, *others = group
         more = f" (and {counted(len(others), 'more partition')})" if others else ""
-        kind = Lasting if state in _LASTING or status.url is None else Problem
-        yield kind("tier", f"{topic}:{first.partition}", f"{state}: {first.detail}{more}")
+        kind = kinds.TIER_STOPPED if state in _LASTING or status.url is None else kinds.TIER_DELAYED
+        yield kind.of(
+            f"{topic}:{first.partition}", topics=[topic], state=state, detail=f"{first.detail}{more}"
+        )
 
 
 def _topic_and_state(partition: PartitionTier) -> tuple[str, str]:
@@ -63,7 +66,7 @@ def status_fields(status: TierStatus) -> dict[str, object]:
         "last_backup_ms": status.last_backup_ms,
         "brokers": [{"id": number, "problem": text or None} for number, text in status.brokers.items()],
         "partitions": [partition_fields(each) for each in status.partitions],
-        "problems": [asdict(each) for each in tier_problems(status)],
+        "problems": [problem_fields(each) for each in tier_problems(status)],
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from streamctl.reports import tier
@@ -156,13 +157,25 @@ def partition_state(partition: PartitionInfo, required_isr: int) -> str:
     return "; ".join([*_replication_problems(partition, required_isr), *_moves(partition)]) or "ok"
 
 
-def _replication_problems(partition: PartitionInfo, required_isr: int) -> Iterator[str]:
+class Shortfall(StrEnum):
+    """What a partition lacks, worst first."""
+
+    NO_LEADER = "no leader"
+    UNDER_MIN_ISR = "under min ISR"
+    UNDER_REPLICATED = "under-replicated"
+
+
+def shortfall_of(partition: PartitionInfo, required_isr: int) -> Shortfall | None:
     if not partition.leader:
-        yield f"no leader{_awaited_brokers(partition)}"
-    elif len(partition.isr) < min(required_isr, settled_replicas(partition)):
-        yield "under min ISR"
-    elif len(partition.isr) < settled_replicas(partition):
-        yield "under-replicated"
+        return Shortfall.NO_LEADER
+    if len(partition.isr) < min(required_isr, settled_replicas(partition)):
+        return Shortfall.UNDER_MIN_ISR
+    return Shortfall.UNDER_REPLICATED if len(partition.isr) < settled_replicas(partition) else None
+
+
+def _replication_problems(partition: PartitionInfo, required_isr: int) -> Iterator[str]:
+    if shortfall := shortfall_of(partition, required_isr):
+        yield shortfall.value + ("" if partition.leader else _awaited_brokers(partition))
 
 
 def _awaited_brokers(partition: PartitionInfo) -> str:

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.few_replicas import few_replicas
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.problems import Problem
 from streamctl.reports.set_aside import doubt_problems
 from streamctl.text import counted
 from streamkeep import StreamkeepError
@@ -50,41 +51,28 @@ async def unseen_problems(
 def of_counts(described: DescribeClusterResponse, topics: Sequence[TopicInfo]) -> Iterator[Problem]:
     """Yield the problems that follow from the cluster's counts. `topics` are those that the user may see."""
     if not described.brokers:
-        yield Problem(
-            "cluster",
-            described.cluster_id,
-            "has no brokers: start them; if they refuse to join, the coordinators may have lost their data "
-            "and formed a new cluster",
-        )
+        yield kinds.NO_BROKERS.of(described.cluster_id)
     leaders = [each.leader for topic in topics for each in topic.partitions]
     if (hidden := described.partitions - len(leaders)) <= 0:
         return
     if (offline := min(described.offline_partitions - leaders.count(0), hidden)) > 0:
         yield hidden_offline(described.cluster_id, offline)
-    yield Notice(
-        "cluster",
-        described.cluster_id,
-        f"could not check {counted(hidden, 'partition')} without `describe` on their topics",
-    )
+    yield kinds.PARTITIONS_UNCHECKED.of(described.cluster_id, amount=counted(hidden, "partition"))
 
 
 def hidden_offline(cluster_id: str, partitions: int) -> Problem:
-    text = f"no leader in {counted(partitions, 'partition')} of topics that you may not describe"
-    return Problem("cluster", cluster_id, text)
+    return kinds.HIDDEN_NO_LEADER.of(cluster_id, amount=counted(partitions, "partition"))
 
 
 def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:
     """Yield a notice for each server whose TLS files are unusable. It may still have earlier ones."""
     for number, settings in servers.items():
         if isinstance(settings, StreamkeepError):
-            yield Notice(role, str(number), f"could not check its TLS files: {settings.message or settings}")
+            yield kinds.TLS_FILES_UNCHECKED[role].of(number, reason=settings.message or settings)
             continue
         for each in settings.values():
             if each.problem:
-                text = (
-                    f"has unusable TLS files ({each.name}): {each.problem}; replace them, without a restart"
-                )
-                yield Notice(role, str(number), text)
+                yield kinds.TLS_FILES_UNUSABLE[role].of(number, setting=each.name, reason=each.problem)
 
 
 def of_connections(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> Iterator[Problem]:
@@ -92,5 +80,7 @@ def of_connections(role: str, servers: Mapping[int, Settings | StreamkeepError])
     for number, settings in servers.items():
         if not isinstance(settings, StreamkeepError):
             yield from (
-                Notice(role, str(number), each.shortage) for each in settings.values() if each.shortage
+                kinds.CONNECTIONS_NEAR_LIMIT[role].of(number, shortage=each.shortage)
+                for each in settings.values()
+                if each.shortage
             )

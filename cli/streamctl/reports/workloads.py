@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Collection, Iterator, Sequence
+from dataclasses import replace
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.mirrors import findings
-from streamctl.reports.problems import Lasting, Notice, Problem
+from streamctl.reports.problems import HealthKind, Problem
 from streamctl.reports.queues import list_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -45,7 +47,12 @@ async def workload_problems(
         checks["mirror"] = _mirrors(cluster)
     if held_back:
         checks["transaction"] = _transactions(cluster, held_back)
-    found = await asyncio.gather(*(_checked(cluster, *each, timeout_s) for each in sorted(checks.items())))
+    found = await asyncio.gather(
+        *(
+            _checked(cluster, kinds.WORKLOADS_UNCHECKED[each], checks[each], timeout_s)
+            for each in sorted(checks)
+        )
+    )
     return [problem for problems in found for problem in problems]
 
 
@@ -53,25 +60,24 @@ async def streams_notices(cluster: Cluster, topics: Collection[str], *, timeout_
     """Return the notices of Streams applications. If this check fails, that is only a notice too."""
     if not (names := application_names(topics)):
         return []
-    found = await _checked(cluster, "application", _applications(cluster, names), timeout_s)
-    return [Notice(each.kind, each.name, each.problem) for each in found]
+    return await _checked(cluster, kinds.APPLICATION_UNCHECKED, _applications(cluster, names), timeout_s)
 
 
 async def _checked(
-    cluster: Cluster, kind: str, check: Awaitable[list[Problem]], timeout_s: float
+    cluster: Cluster, failure: HealthKind, check: Awaitable[list[Problem]], timeout_s: float
 ) -> list[Problem]:
     try:
         return await asyncio.wait_for(check, timeout_s)
     except AuthenticationFailedError:
         raise
     except AuthorizationFailedError as error:
-        cluster.warn(f"The {kind}s were not checked: {error.message}")
+        cluster.warn(f"The {failure.category}s were not checked: {error.message}")
         return []
     except StreamkeepError as error:
-        problem = Problem if error.retriable else Lasting
-        return [problem(kind, EVERY, f"cannot be checked: {error.message or error}")]
+        found = failure.of(EVERY, reason=error.message or error)
+        return [found if error.retriable else replace(found, is_passing=False)]
     except TimeoutError:
-        return [Problem(kind, EVERY, f"cannot be checked: there was no answer in {seconds_text(timeout_s)}")]
+        return [failure.of(EVERY, reason=f"there was no answer in {seconds_text(timeout_s)}")]
 
 
 async def _applications(cluster: Cluster, names: Sequence[str]) -> list[Problem]:
@@ -95,7 +101,9 @@ async def _connectors(cluster: Cluster) -> list[Problem]:
 async def _mirrors(cluster: Cluster) -> list[Problem]:
     links = await cluster.admin.list_mirrors()
     return [
-        Lasting("mirror", each.name, f"{each.state}: {why}") for each in links if (why := link_problem(each))
+        kinds.MIRROR_NOT_COPYING.of(each.name, state=each.state, reason=why)
+        for each in links
+        if (why := link_problem(each))
     ]
 
 
@@ -119,26 +127,26 @@ def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
     if not connector.is_healthy:
         error = next((each.status.error for each in connector.tasks if each.status.error), "")
         why = "no worker runs it" if connector.state == "unassigned" else error.partition("\n")[0]
-        yield Lasting("connector", connector.name, ": ".join(filter(None, (connector.state, why))))
+        yield kinds.CONNECTOR_FAILING.of(
+            connector.name, state=": ".join(filter(None, (connector.state, why)))
+        )
     if connector.rejected:
         letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
-        yield Notice("connector", connector.name, f"{letters} in this run, in topic {topic}")
+        yield kinds.CONNECTOR_DEAD_LETTERS.of(connector.name, amount=letters, letters=topic)
     for each in connector.notices.values():
-        yield Notice("connector", connector.name, each.text)
+        yield kinds.CONNECTOR_NOTICE.of(connector.name, text=each.text)
 
 
 def of_queue(info: QueueInfo) -> Iterator[Problem]:
     if info.dead:
         letters = counted(info.dead, "dead letter")
-        yield Notice("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
+        yield kinds.QUEUE_DEAD_LETTERS.of(info.queue, amount=letters, letters=info.definition.dead_letters)
     if info.is_at_limit:
-        yield Notice("queue", info.queue, "too many jobs are unfinished, so it reads no new ones")
+        yield kinds.QUEUE_AT_LIMIT.of(info.queue)
     elif info.is_near_limit:
-        yield Notice(
-            "queue", info.queue, "its retried, postponed or blocked jobs are at half of their limit or more"
-        )
+        yield kinds.QUEUE_NEAR_LIMIT.of(info.queue)
     if info.problems:
-        yield Lasting("queue", info.queue, info.problems[0])
+        yield kinds.QUEUE_FAILING.of(info.queue, reason=info.problems[0])
 
 
 def of_transactions(found: Sequence[OpenTransaction], now_ms: int) -> Iterator[Problem]:
@@ -150,12 +158,7 @@ def of_transactions(found: Sequence[OpenTransaction], now_ms: int) -> Iterator[P
         if each.transactional_id is None or now_ms - each.start_time_ms >= BLOCKED_MS:
             oldest.setdefault(each.topic_partition.topic, each)
     for topic, each in sorted(oldest.items()):
-        which = "a hanging transaction" if each.transactional_id is None else "the transaction"
+        kind = kinds.TRANSACTION_HANGING if each.transactional_id is None else kinds.TRANSACTION_OLD
         owner = each.transactional_id or f"producer {each.producer_id}"
         age = seconds_text(max(0, now_ms - each.start_time_ms) / 1_000)
-        finding = Lasting if each.transactional_id is None else Notice
-        yield finding(
-            "transaction",
-            topic,
-            f"blocked for read-committed consumers by {which} of {owner}, open for {age}",
-        )
+        yield kind.of(topic, topics=[topic], owner=owner, age=age)

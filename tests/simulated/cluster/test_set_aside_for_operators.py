@@ -11,7 +11,7 @@ from streamctl.commands.rebalance.proposal import propose
 from streamctl.commands.recovering import until_healthy
 from streamctl.errors import CommandError
 from streamctl.reports.health import check_health
-from streamctl.reports.problems import Notice, faults, passing
+from streamctl.reports.problems import faults, passing
 from streamctl.reports.set_aside import mark_fields
 from streamkeep import Producer
 from streamkeep.errors import (
@@ -101,7 +101,7 @@ def test_trouble_without_a_verdict_is_a_notice_whichever_coordinator_is_asked_fi
             ward.admin._client.coordinators._addresses.served(f"coordinator-{number}:7101", as_active=False)
             found = [each for each in await check_health(operator(ward)) if each.kind == "disk"]
             assert sorted(each.name for each in found) == ["1", "2", "3"]
-            assert all(isinstance(each, Notice) and "slow disk" in each.problem for each in found)
+            assert all(each.is_notice and "slow disk" in each.problem for each in found)
 
     run_ward(story)
 

@@ -7,10 +7,10 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import NamedTuple
 
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import HealthKind, Problem
 from streamctl.reports.retention.readers import WARNING_RATIO, Reader
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.reports.workloads import EVERY
@@ -22,16 +22,8 @@ _MONTH_MS = 30 * 86_400_000
 READERS_NAMED = 10
 TOPICS_NAMED = 3
 """How many of one reader's notices are shown, so that a reader of many topics does not bury the others."""
-
-
-@dataclass(frozen=True, slots=True)
-class ReaderNotice(Notice):
-    """A notice about the reader `name`. The text of `problem` is `summary`, and then any `command`."""
-
-    topic: str
-    summary: str
-    command: str
-    is_risk: bool
+OF_READERS = {kinds.READER_NEAR_LOSS: "near a loss", kinds.READER_KEEPS_RECORDS: "keeping records"}
+"""The notices about one reader and one topic, with the state of such readers."""
 
 
 class _Risk(NamedTuple):
@@ -54,20 +46,19 @@ def notices_of(readers: Sequence[Reader], offset_retention_ms: int | None) -> li
     for risk in risks:
         lists = shown if risk.reader.name in nearest else whole
         advice, command = _remedy(risk, lists.get(risk.reader.policy.topic, ()))
-        found.append(_notice(risk.reader, f"{risk.text}; {advice}", command, is_risk=True))
+        found.append(_notice(kinds.READER_NEAR_LOSS, risk.reader, f"{risk.text}; {advice}", command))
     holders = sorted((it for it in readers if it.is_named), key=lambda it: -sum(it.sizes(it.overdue())))
-    found += (_notice(each, text, "", is_risk=False) for each in holders if (text := _holding(each)))
+    found += (_notice(kinds.READER_KEEPS_RECORDS, each, text) for each in holders if (text := _holding(each)))
     if unknown := {each.policy.topic for each in readers if not each.is_measured}:
-        text = f"could not check all unread records of {counted(len(unknown), 'topic')} against retention"
-        found.append(Notice(KIND, EVERY, f"{text}, because a leader did not answer"))
+        found.append(kinds.RETENTION_PARTLY_CHECKED.of(EVERY, amount=counted(len(unknown), "topic")))
     return found
 
 
 def abridged(found: Sequence[Problem]) -> list[Problem]:
     """Keep the first ten readers that are at risk and the first ten that keep records, and count the rest."""
-    kept = [each for each in found if not isinstance(each, ReaderNotice)]
-    for is_risk, state in ((True, "near a loss"), (False, "keeping records")):
-        own = [each for each in found if isinstance(each, ReaderNotice) and each.is_risk == is_risk]
+    kept = [each for each in found if each.health_kind not in OF_READERS]
+    for kind, state in OF_READERS.items():
+        own = [each for each in found if each.health_kind is kind]
         shown: Counter[str] = Counter()
         for each in own:
             if shown[each.name] < TOPICS_NAMED and (each.name in shown or len(shown) < READERS_NAMED):
@@ -78,14 +69,15 @@ def abridged(found: Sequence[Problem]) -> list[Problem]:
         rest = [f"{counted(readers, 'more reader')} {state}"] if readers else []
         rest += [f"{counted(further, 'more notice')} about those above"] if further else []
         if rest:
-            text = f"not shown: {', and '.join(rest)}; `streamctl cluster health -o json` lists all"
-            kept.append(Notice(KIND, EVERY, text))
+            kept.append(kinds.READERS_NOT_SHOWN.of(EVERY, rest=", and ".join(rest)))
     return kept
 
 
-def _notice(reader: Reader, summary: str, command: str, *, is_risk: bool) -> ReaderNotice:
-    text = f"{summary} `{command}`" if command else summary
-    return ReaderNotice(KIND, reader.name, text, reader.policy.topic, summary, command, is_risk)
+def _notice(kind: HealthKind, reader: Reader, summary: str, command: str = "") -> Problem:
+    quoted = f" `{command}`" if command else ""
+    return kind.of(
+        reader.name, topics=[reader.policy.topic], summary=summary, command=command, quoted_command=quoted
+    )
 
 
 # --- risks ---

@@ -8,10 +8,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.group_health import Commits, assigned_to
-from streamctl.reports.problems import Notice, Problem
+from streamctl.reports.problems import Problem
 from streamctl.reports.queues import describe_queues
-from streamctl.reports.retention.notices import KIND, notices_of
+from streamctl.reports.retention.notices import notices_of
 from streamctl.reports.retention.readers import WARNING_RATIO, Policy, Reader, logs_of
 from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
@@ -47,7 +48,7 @@ async def retention_notices(
         reason = error.message or str(error)
     except TimeoutError:
         reason = f"there was no answer in {seconds_text(timeout_s)}"
-    return [Notice(KIND, EVERY, f"could not check whether retention endangers unread records: {reason}")]
+    return [kinds.RETENTION_UNCHECKED.of(EVERY, reason=reason)]
 
 
 async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: bool = False) -> list[Reader]:

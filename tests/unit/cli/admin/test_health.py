@@ -6,7 +6,7 @@ from streamctl.reports.group_diagnosis import causes
 from streamctl.reports.group_health import NEVER_COMMITTED, STUCK_MS, Lag, falling_behind, obstacle_of
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState, problems
-from streamctl.reports.problems import Problem, faults, notices, passing
+from streamctl.reports.problems import Problem, faults, notices, passing, problems_table
 from streamctl.reports.unseen import of_counts, of_files
 from streamkeep import CommittedOffset
 from streamkeep.errors import UnavailableError
@@ -43,6 +43,10 @@ def found(
     return problems(ClusterState(quorum, brokers, [topic(*partitions)], {1: dirs or []}))
 
 
+def rows(listed):
+    return problems_table(listed).rows
+
+
 def test_nothing_ails_a_cluster_that_is_well_or_only_moves() -> None:
     moving = PartitionInfo(leader=1, replicas=[1, 2, 3], isr=[1, 2], adding_replicas=[3])
     online = LogDir(path="/d", state=LogDirState.ONLINE)
@@ -51,23 +55,23 @@ def test_nothing_ails_a_cluster_that_is_well_or_only_moves() -> None:
 
 def test_an_overloaded_broker_is_a_problem() -> None:
     loads = {1: BrokerLoad(event_loop_lag_ms=3), 2: BrokerLoad(overloaded=True, event_loop_lag_ms=140)}
-    assert problems(ClusterState(DescribeQuorumResponse(), [], [], {}, loads)) == [
-        Problem("broker", "2", "overloaded: it is slowing producers down, and its event loop is 140 ms late")
+    assert rows(problems(ClusterState(DescribeQuorumResponse(), [], [], {}, loads))) == [
+        ("broker", "2", "overloaded: it is slowing producers down, and its event loop is 140 ms late")
     ]
 
 
 def test_everything_that_ails_it_is_named() -> None:
     dead = MemberStatus(coordinator_id=3, state=raft_pb2.MEMBER_UNREACHABLE, trouble="no answer for 3 s")
-    assert found(members=(dead,), stale=True) == [
-        Problem("quorum", "c", "no quorum: metadata cannot change"),
-        Problem("coordinator", "3", "unreachable: no answer for 3 s"),
+    assert rows(found(members=(dead,), stale=True)) == [
+        ("quorum", "c", "no quorum: metadata cannot change"),
+        ("coordinator", "3", "unreachable: no answer for 3 s"),
     ]
     assert [each.kind for each in found(broker=BrokerInfo(broker_id=1, fenced=True))] == ["broker"]
     full = LogDir(path="/d", state=LogDirState.READ_ONLY, reason="full")
-    assert found(dirs=[full]) == [Problem("log-dir", "1:/d", "read-only: full")]
-    assert found(dirs=UnavailableError("gone")) == [Problem("broker", "1", "does not respond: gone")]
+    assert rows(found(dirs=[full])) == [("log-dir", "1:/d", "read-only: full")]
+    assert rows(found(dirs=UnavailableError("gone"))) == [("broker", "1", "does not respond: gone")]
     alone = PartitionInfo(partition=4, leader=1, replicas=[1, 2], isr=[1])
-    assert found(alone) == [Problem("partition", "t:4", "under min ISR")]
+    assert rows(found(alone)) == [("partition", "t:4", "under min ISR")]
     assert found(PartitionInfo(partition=5, replicas=[1, 2]))[0].problem.startswith("no leader")
 
 

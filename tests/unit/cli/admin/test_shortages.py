@@ -1,7 +1,7 @@
 """Health names who fills a limit on connections, and the topics that fill a disk."""
 
 from streamctl.reports.health import ClusterState, problems
-from streamctl.reports.problems import Notice, notices
+from streamctl.reports.problems import notices, problems_table
 from streamctl.reports.unseen import of_connections
 from streamkeep.errors import UnavailableError
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
@@ -32,4 +32,5 @@ def test_a_full_disk_names_its_topics_whatever_its_file_system_reports():
 def test_a_shortage_of_connections_is_a_notice():
     short = DescribedSetting(name="listen", shortage="User:ads holds 9")
     servers = {1: {"id": DescribedSetting()}, 2: {"listen": short}, 3: UnavailableError("gone")}
-    assert list(of_connections("broker", servers)) == [Notice("broker", "2", "User:ads holds 9")]
+    found = list(of_connections("broker", servers))
+    assert notices(found) == found and problems_table(found).rows == [("broker", "2", "User:ads holds 9")]

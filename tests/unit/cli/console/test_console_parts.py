@@ -25,7 +25,7 @@ from streamctl.console.summaries import findings
 from streamctl.console.topology import draw
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
-from streamctl.reports.problems import Notice
+from streamctl.reports.health_kinds import CONNECTIONS_NEAR_LIMIT
 from streamctl.reports.set_aside import of_doubts
 from streamkeep import TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
@@ -293,6 +293,10 @@ def test_each_finding_about_a_log_directory_is_a_sentence_and_a_notice_is_no_fau
 
 def test_a_notice_about_a_server_is_no_fault():
     state = ClusterState(
-        DescribeQuorumResponse(), [], [], {}, unseen=[Notice("broker", "1", "is near a limit")]
+        DescribeQuorumResponse(),
+        [],
+        [],
+        {},
+        unseen=[CONNECTIONS_NEAR_LIMIT["broker"].of(1, shortage="is near a limit")],
     )
     assert [each.tone for each in findings(Summarizer().add(Reading(0, state, {})))] == ["idle"]
