@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-import math
 import warnings
+from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -18,27 +18,30 @@ OUTCOME = "failed: %s"
 That message is not shown, because the command reports the failure itself.
 """
 QUIET_S = 60.0
-"""How long a warning must have been absent before it is shown again."""
+"""How long after a warning was shown its repeats are left out."""
+_RETRYING_LOGGERS = ("streamkeep.producer.sender", "streamkeep._cluster.", "streamkeep.admin.")
+"""They report one fault of the cluster for each partition or attempt, so only templates are compared."""
 
 
 class Notes(logging.Handler):
-    """A logging handler that shows the SDK's warnings on stderr, without repeats.
-
-    Warnings with the same message template count as repeats, even if they concern different partitions.
-    """
+    """A logging handler that shows each of the SDK's warnings on stderr, and a lasting one once a minute."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
-        self._last_logged_s: dict[str, float] = {}
+        self._shown_s: OrderedDict[str, float] = OrderedDict()
+        """When the recent warnings were shown, oldest first."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        kind = str(record.msg)
-        if kind.endswith(OUTCOME):
+        template = str(record.msg)
+        if template.endswith(OUTCOME):
             return
-        quiet_s = record.created - self._last_logged_s.get(kind, -math.inf)
-        self._last_logged_s[kind] = record.created
-        if quiet_s > QUIET_S:
-            note(" ".join(record.getMessage().split()))
+        while self._shown_s and abs(record.created - next(iter(self._shown_s.values()))) > QUIET_S:
+            self._shown_s.popitem(last=False)
+        text = " ".join(record.getMessage().split())
+        identity = template if record.name.startswith(_RETRYING_LOGGERS) else text
+        if identity not in self._shown_s:
+            self._shown_s[identity] = record.created
+            note(text)
 
 
 @contextmanager

@@ -41,3 +41,17 @@ def test_trouble_of_one_kind_is_told_once_until_it_has_been_quiet(capsys: pytest
         "records for 2 wait: no leader",
         "no quorum",
     ]
+
+
+def test_different_warnings_with_one_template_are_all_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    with showing_sdk_warnings(is_debug=False):
+        for step in ("sums", "visits", "sums"):
+            logging.getLogger("streamkeep.streams.runtime.deployment").warning("%s starts empty", step)
+    assert capsys.readouterr().err.splitlines() == ["sums starts empty", "visits starts empty"]
+
+
+def test_a_lasting_warning_is_repeated(capsys: pytest.CaptureFixture[str]) -> None:
+    notes = Notes()
+    for at_s in range(0, 150, 10):
+        notes.handle(record("no quorum", at_s=at_s))
+    assert capsys.readouterr().err.splitlines() == ["no quorum"] * 3
