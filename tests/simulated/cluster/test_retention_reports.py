@@ -119,7 +119,9 @@ async def test_text_names_ten_readers_and_counts_the_rest_and_json_lists_all(sta
     assert [each.name for each in named] == [f"g{each}" for each in range(10)]
     assert not any("g10" in each.problem for each in named) and "g9,g10,g11,g12" in found[-1].command
     assert "3 more readers" in rest.problem
-    assert [list(each) for each in health_fields(found)["notices"]] == [["kind", "name", "problem"]] * 13
+    assert [list(each) for each in health_fields(found)["notices"]] == [
+        ["kind", "name", "problem", "code"]
+    ] * 13
 
 
 @staged(offset_retention_ms="100s")
