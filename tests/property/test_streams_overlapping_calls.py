@@ -8,6 +8,7 @@ import pytest
 
 from streamkeep.streams import App
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.runtime.paced_task import pacing_of
 from streamkeep.streams.runtime.turns import Turns
 from tests.support.streams.random_topology import Case, batches
 
@@ -47,7 +48,7 @@ def stumble(run, rng):
     caller = run.environment.caller = RandomCaller(rng)
     turns = Turns(caller, count(step=0.001).__next__)
     for spec in run.tasks:
-        run.start(spec)
+        run.start(spec, pacing_of(spec))
     for _ in range(rng.choice([20, 200])):
         turns.set_tasks(run.tasks.values())
         turns.run(0.02)
@@ -56,7 +57,8 @@ def stumble(run, rng):
                 run.commit(paced.task)
                 paced.note_commit()
         if rng.random() < 0.1:
-            run.start(rng.choice(list(run.tasks)))
+            spec = rng.choice(list(run.tasks))
+            run.start(spec, pacing_of(spec))
     turns.set_tasks(())
     for spec in run.tasks:
         run.start(spec)

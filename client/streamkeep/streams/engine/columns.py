@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.streams.engine.step import Step
 from streamkeep.topic_partition import TopicPartition
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -54,6 +55,8 @@ class Columns(Struct):
     """
     typed: Sequence[TypedFields] | None = None
     """The name, published type and value of each record's fields, from before steps replaced its value."""
+    reach: Container[Step] | None = None
+    """The only steps that may receive these records, or None for all. Filling a join restricts it."""
 
     def __len__(self) -> int:
         return len(self.times)
@@ -93,6 +96,7 @@ class Columns(Struct):
             indexes if self.rows is None else pick(self.rows),
             self.timestamps,
             None if self.typed is None else pick(self.typed),
+            self.reach,
         )
 
 

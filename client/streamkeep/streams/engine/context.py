@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from streamkeep._topics.dead_letters import TRUNCATED
@@ -13,6 +14,7 @@ from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.calls import Caller
 from streamkeep.streams.engine.columns import Columns, Headers
+from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import Step
@@ -89,6 +91,14 @@ class Environment:
         return self.now_ms() + self.options.max_clock_skew_ms
 
 
+class Phase(Enum):
+    """What a task is doing. Only `Task.filling` changes it."""
+
+    FILLING = auto()
+    """It brings its stored rows up to date with the program. It reads no input, and defers no call."""
+    RUNNING = auto()
+
+
 @dataclass(slots=True)
 class Context:
     """The state stores and pending output that the operators of one task share.
@@ -100,6 +110,8 @@ class Context:
     environment: Environment
     partition: int
     backends: Mapping[str, Backend]
+    pacing: Pacing = UNPACED
+    phase: Phase = Phase.RUNNING
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
     failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections import deque
@@ -52,10 +51,14 @@ class Input(Operator, ABC):
         """The offset after the last fetched record."""
         self.has_more = True
         """Whether the partition may have records that have not been fetched yet."""
-        self.limit = sys.maxsize
+        self.limit = context.pacing.first_slice
         """The most records that `process` takes at once, if it can split them."""
         self.taken = 0
         """The size of the slice that `process` has taken since the last `resize`."""
+
+    def end_at(self, offset: int) -> None:
+        """Note that all records below `offset` have been added, and that no others will be."""
+        self.fetched, self.has_more = offset, False
 
     def resize(self, load: float) -> None:
         """Adapt `limit`, given that the last slice was `load` times as much work as a slice should be."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.engine.columns import Columns
-from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.context import Context, Phase
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -27,9 +27,7 @@ class MapAsync(Operator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context)
         self.policy: CallPolicy = step.config
-        self.is_deferred = False
-        """Whether `receive` returns before its calls have finished. The owner must then call `collect`."""
-        self.is_resumable = False
+        self.is_resumable = any(step in each for each in context.pacing.resumable.values())
         """Whether the pending records have had no effect yet, so that their source can commit the offset of
         the first one. Results are then passed on without waiting for the rest of their batch.
         """
@@ -46,7 +44,8 @@ class MapAsync(Operator):
         self._queue.append(_Pending(batch, calls))
         self.pending += len(batch)
         self._caller.start(calls)
-        while self._queue and not self.is_deferred:
+        is_deferred = self.context.pacing.defers_calls and self.context.phase is Phase.RUNNING
+        while self._queue and not is_deferred:
             self._caller.wait(None)
             self.collect()
 

@@ -76,6 +76,8 @@ class Operator:
             if batch.headers is not None and self.step.replaces_values:
                 batch = with_kept_types(batch)
             for operator, side in self.outputs:
+                if batch.reach is not None and operator.step not in batch.reach:
+                    continue
                 may_lose_types = batch.headers is not None and operator.step.replaces_values
                 operator.receive(with_typed_fields(batch, batch.values) if may_lose_types else batch, side)
 

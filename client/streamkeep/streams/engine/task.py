@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import msgspec
 
 from streamkeep.groups.offsets import CommittedOffset
-from streamkeep.streams.engine.context import Context, Environment, Write
+from streamkeep.streams.engine.context import Context, Environment, Phase, Write
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
 from streamkeep.streams.engine.stateless import MapBatches
@@ -109,8 +111,9 @@ class Task:
         offsets: Mapping[TopicPartition, CommittedOffset],
         *,
         is_committed: bool = True,
+        pacing: Pacing = UNPACED,
     ) -> None:
-        self.context = Context(environment, spec.partition, backends)
+        self.context = Context(environment, spec.partition, backends, pacing)
         self.operators = _connect(spec.steps, self.context)
         inputs = [each for each in self.operators.values() if isinstance(each, Input)]
         self.inputs = sorted(inputs, key=lambda each: (not each.step.is_table, each.step.topic))
@@ -119,6 +122,9 @@ class Task:
         When event times are equal, the inputs are processed in this order.
         """
         self.sources = [each for each in self.inputs if isinstance(each, Source)]
+        for source in self.sources:
+            resumable = (self.operators[step] for step in pacing.resumable.get(source.step, ()))
+            source.calling = [each for each in resumable if isinstance(each, MapAsync)]
         self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
         self.retained = {
             each.step.topic: each for each in self._stateful if isinstance(each, RetainedWindows)
@@ -148,6 +154,7 @@ class Task:
         Return False, without processing, if nothing is queued or if an input has unfetched records that might
         be earlier.
         """
+        assert self.context.phase is Phase.RUNNING, "a task reads no input until it has been filled"
         ready = [each for each in self.inputs if each.queue]
         if not ready or any(each.has_more and not each.queue for each in self.inputs):
             return False
@@ -161,6 +168,14 @@ class Task:
             # Joins with a stream need only that the table is not behind, so batches can stay whole.
             min(ready, key=lambda each: each.span()[0 if each.step.is_table else 1]).process(END_OF_TIME)
         return True
+
+    @contextmanager
+    def filling(self) -> Iterator[None]:
+        """Put the task into the filling phase. If the block fails, the task stays there and cannot run."""
+        assert self.context.phase is Phase.RUNNING, "a task is filled only once"
+        self.context.phase = Phase.FILLING
+        yield
+        self.context.phase = Phase.RUNNING
 
     def set_digests(self, digests: list[str]) -> None:
         """Have the next commit record these digests, even if the task is idle."""

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from enum import Enum, auto
 
-from streamkeep.streams.engine.inputs import Receiver, Source
+from streamkeep.streams.engine.inputs import Receiver
 from streamkeep.streams.engine.map_async import MapAsync
-from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.pacing import Pacing
 from streamkeep.streams.engine.stateless import MapBatches
-from streamkeep.streams.engine.step import Role
-from streamkeep.streams.engine.task import Task
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.task import Task, TaskSpec
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
@@ -27,14 +28,35 @@ _MUTATING = frozenset({Role.AGGREGATE, Role.WINDOW, Role.PROCESS})
 """The steps whose results may share objects with state that their next record changes."""
 
 
+class State(Enum):
+    """How a task's calls affect its next commit. It moves down this list, and each commit resets it."""
+
+    FLOWING = auto()
+    """No call has prevented a commit since the last one."""
+    BLOCKED = auto()
+    """Calls have prevented a commit. The task still takes input, because draining them costs concurrency."""
+    HELD = auto()
+    """The task takes no input until its calls have finished and it has committed."""
+
+
+def pacing_of(spec: TaskSpec) -> Pacing:
+    """Return the modes with which to create a task for a `PacedTask`."""
+    if not _can_slice(spec.steps):
+        return Pacing(defers_calls=True)
+    sources = (step for step in spec.steps if step.role is Role.SOURCE)
+    resumable = {source: list(_resumable_steps(source, spec.steps)) for source in sources}
+    return Pacing(first_slice=1, defers_calls=True, resumable=resumable)
+
+
 class PacedTask:
     """A task whose `map_async` calls continue between its turns.
 
     If only stateless steps lead to those calls, it can commit at any time, up to the first pending record.
-    Otherwise it is *held* now and then: it gets no input until its calls have finished and it has committed.
+    Otherwise it goes through each `State` between two commits.
     """
 
     def __init__(self, task: Task, now_s: Callable[[], float]) -> None:
+        assert task.context.pacing.defers_calls, "the task must be created with `pacing_of`"
         self.task = task
         self.calling = [each for each in task.operators.values() if isinstance(each, MapAsync)]
         self.progress_s = now_s()
@@ -44,27 +66,18 @@ class PacedTask:
         self._now_s = now_s
         self._environment = task.context.environment
         self._receivers = [each for each in task.inputs if isinstance(each, Receiver)]
-        # The time of a `map_batches` function may not depend on the size of its batch.
-        self._is_sliced = not any(isinstance(each, MapBatches) for each in task.operators.values())
+        self._is_sliced = _can_slice(task.operators)
         self._reads_ahead = not task.interleaves and _MUTATING.isdisjoint(
             step.role for each in self.calling for step in each.step.upstream(within_task=True)
         )
-        self._blocked_s: float | None = None
-        """When calls first stood in the way of the next commit."""
-        self._held_s: float | None = None
+        self._state = State.FLOWING
+        self._entered_s = now_s()
+        """When the task entered its state."""
         self._span_s = 0.0
+        """How long a task with a backlog stays blocked before it is held."""
         self._returned = 0
         """How many results have come back since the last slice."""
         self._sliced_s = self._warned_s = now_s()
-        for operator in self.calling:
-            operator.is_deferred = True
-        if self._is_sliced:
-            for each in task.inputs:
-                each.limit = 1
-            for source in task.sources:
-                source.calling = list(_resumable_steps(source))
-                for operator in source.calling:
-                    operator.is_resumable = True
 
     @property
     def pending(self) -> int:
@@ -72,7 +85,7 @@ class PacedTask:
 
     @property
     def is_held(self) -> bool:
-        return self._held_s is not None
+        return self._state is State.HELD
 
     def has_repartitioned_input(self) -> bool:
         return any(each.queue for each in self._receivers)
@@ -87,9 +100,10 @@ class PacedTask:
         return all(failed.get(each.topic_partition, -1) < each.position for each in self.task.sources)
 
     def note_commit(self) -> None:
-        if self._held_s is not None:
-            self._span_s = min(_MAX_SPAN_S, _WORK_PER_HOLD * (self._now_s() - self._held_s))
-        self._blocked_s = self._held_s = None
+        now_s = self._now_s()
+        if self.is_held:
+            self._span_s = min(_MAX_SPAN_S, _WORK_PER_HOLD * (now_s - self._entered_s))
+        self._enter(State.FLOWING, now_s)
 
     def hold_if_due(self) -> None:
         """Stop the input if calls have prevented a commit for long enough. With a backlog, that is several
@@ -100,11 +114,17 @@ class PacedTask:
             self.progress_s = now_s
         if self.is_held or self.can_commit():
             return
-        if self._blocked_s is None:
-            self._blocked_s = now_s
+        if self._state is State.FLOWING:
+            self._enter(State.BLOCKED, now_s)
         span_s = self._span_s if any(each.queue or each.has_more for each in self.task.inputs) else 0.0
-        if now_s >= self._blocked_s + max(span_s, self._environment.options.commit_interval_ms / 1_000):
-            self._held_s = now_s
+        if now_s >= self._entered_s + max(span_s, self._environment.options.commit_interval_ms / 1_000):
+            self._enter(State.HELD, now_s)
+
+    def _enter(self, state: State, now_s: float) -> None:
+        if state is not State.FLOWING:
+            assert self.pending, "only pending calls prevent a commit"
+            assert self._state is (State.BLOCKED if state is State.HELD else State.FLOWING), self._state
+        self._state, self._entered_s = state, now_s
 
     def warn_if_stuck(self) -> None:
         if (now_s := self._now_s()) >= max(self.progress_s, self._warned_s) + _STUCK_S and self.pending:
@@ -165,10 +185,15 @@ class PacedTask:
         return max(concurrency * (1 if self._reads_ahead else _WAVES), min(quick, _MAX_PENDING / 2))
 
 
-def _resumable_steps(source: Source) -> Iterator[MapAsync]:
+def _can_slice(steps: Iterable[Step]) -> bool:
+    # The time of a `map_batches` function may not depend on the size of its batch.
+    return all(step.operator is not MapBatches for step in steps)
+
+
+def _resumable_steps(source: Step, steps: Sequence[Step]) -> Iterator[Step]:
     """Yield the `map_async` steps that a source's records reach before they can change state or output."""
-    operator: Operator = source
-    while len(operator.outputs) == 1 and operator.outputs[0][0].step.role in (Role.STATELESS, Role.REKEY):
-        operator = operator.outputs[0][0]
-        if isinstance(operator, MapAsync):
-            yield operator
+    readers = [step for step in steps if source in step.inputs]
+    if len(readers) == 1 and readers[0].role in (Role.STATELESS, Role.REKEY):
+        if readers[0].operator is MapAsync:
+            yield readers[0]
+        yield from _resumable_steps(readers[0], steps)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.streams.engine.pacing import Pacing
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.errors import ProcessingError
 from streamkeep.topic_partition import TopicPartition
@@ -26,7 +27,7 @@ _FIRST_SLICE = 16
 def commit_up_to_failure(
     failed: Task,
     completed: Offsets,
-    restart: Callable[[], Task],
+    restart: Callable[[Pacing], Task],
     read: Callable[[Offsets, Offsets], list[ConsumedBatch]],
     commit: Callable[[list[Task]], object],
 ) -> ProcessingError | None:
@@ -36,7 +37,7 @@ def commit_up_to_failure(
     """
     error, ends = None, _before_failure(failed) or completed
     while ends:
-        task = restart()
+        task = restart(Pacing(first_slice=_FIRST_SLICE))
         inputs = {each.topic_partition: each for each in task.inputs}
         starts = {name: each.position for name, each in inputs.items() if each.position < ends[name]}
         if not starts:
@@ -44,7 +45,7 @@ def commit_up_to_failure(
         for batch in read(starts, ends):
             inputs[batch.topic_partition].add(batch)
         for name, each in inputs.items():
-            each.fetched, each.has_more, each.limit = ends[name], False, _FIRST_SLICE
+            each.end_at(ends[name])
         try:
             _process(task, commit)
             break

@@ -13,6 +13,7 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.filling.filler import Filler
 from streamkeep.streams.engine.inputs import Input, Source
+from streamkeep.streams.engine.pacing import Pacing
 from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
@@ -22,7 +23,7 @@ from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_join
 from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.loading import read_below
 from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
-from streamkeep.streams.runtime.paced_task import PacedTask
+from streamkeep.streams.runtime.paced_task import PacedTask, pacing_of
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.salvage import Offsets, commit_up_to_failure, read_again
@@ -302,18 +303,17 @@ class Worker:
             )
         return None
 
-    def _restart(self, task: Task) -> Task:
+    def _restart(self, task: Task, pacing: Pacing) -> Task:
         """Return a new task that begins at the last commit of `task`, and shares its stores."""
         spec = next(spec for spec, each in self.tasks.items() if each is task)
         offsets = {each: self._committed[each] for each in spec.inputs}
-        return self._fill(self._new_task(spec, self._restored[spec]._replace(offsets=offsets)))
+        return self._fill(self._new_task(spec, self._restored[spec]._replace(offsets=offsets), pacing))
 
-    def _new_task(self, spec: TaskSpec, restored: Restored) -> Task:
+    def _new_task(self, spec: TaskSpec, restored: Restored, pacing: Pacing) -> Task:
         self._restored[spec] = restored
         self._committed |= restored.offsets
-        return Task(
-            spec, self._environment, restored.backends, restored.offsets, is_committed=restored.is_committed
-        )
+        backends, offsets, is_committed = restored
+        return Task(spec, self._environment, backends, offsets, is_committed=is_committed, pacing=pacing)
 
     def _fill(self, task: Task) -> Task:
         read = partial(read_below, self.session.client, self._stopping)
@@ -356,7 +356,7 @@ class Worker:
         with ExitStack() as unowned:
             for backend in (each for restored in ready.values() for each in restored.backends.values()):
                 unowned.callback(backend.close)
-            started = {spec: self._new_task(spec, each) for spec, each in ready.items()}
+            started = {spec: self._new_task(spec, each, pacing_of(spec)) for spec, each in ready.items()}
             unowned.pop_all()
         if started:
             self.restoring = [spec for spec in self.restoring if spec not in started]

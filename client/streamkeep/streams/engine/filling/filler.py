@@ -6,8 +6,7 @@ join's digest, so the work is repeated only if it was interrupted or the program
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -62,6 +61,10 @@ class Filler:
         """The timestamp of the results, since stored rows have none."""
 
     def run(self) -> None:
+        with self._task.filling():
+            self._fill_steps()
+
+    def _fill_steps(self) -> None:
         for step, operator in self._operators.items():
             if not self._needs_filling(step):
                 continue
@@ -168,15 +171,16 @@ class Filler:
         ]
         if keys := list(sides[0] | sides[1]):
             pairs = [[rows.get(key, join.row(side, key)) for side, rows in enumerate(sides)] for key in keys]
-            batch = Columns(list(map(join.step.key.decode, keys)), pairs, [self._time] * len(keys))
-            with self._only_to_sinks(self._plan.new_sinks[join.step.topic] if join.step in self._new else ()):
-                join.replace_pairs(batch)
+            reach = self._paths_to_sinks(
+                self._plan.new_sinks[join.step.topic] if join.step in self._new else ()
+            )
+            decoded = list(map(join.step.key.decode, keys))
+            join.replace_pairs(Columns(decoded, pairs, [self._time] * len(keys), reach=reach))
         self._report(join, len(keys))
 
-    @contextmanager
-    def _only_to_sinks(self, new_sinks: Collection[str]) -> Iterator[None]:
-        """Within the block, results reach only `new_sinks` and the topics of tables, where a repeated row
-        does no harm. Later joins are filled in their turn.
+    def _paths_to_sinks(self, new_sinks: Collection[str]) -> set[Step]:
+        """Return the steps that lead to `new_sinks` or to the topics of tables, where a repeated row does no
+        harm. Later joins are filled in their turn.
         """
         reached: set[Step] = set()
         for step in reversed(self._operators):
@@ -184,14 +188,7 @@ class Filler:
             leads_on = any(each.step in reached for each, _ in self._operators[step].outputs)
             if is_target or (leads_on and step.role not in STATEFUL):
                 reached.add(step)
-        outputs = {each: each.outputs for each in self._operators.values()}
-        for each in outputs:
-            each.outputs = [(output, side) for output, side in each.outputs if output.step in reached]
-        try:
-            yield
-        finally:
-            for each, all_outputs in outputs.items():
-                each.outputs = all_outputs
+        return reached
 
     def _fill_left_rows(self, join: Results) -> None:
         references = operator_of(self._operators, join.step.inputs[0], ForeignKeys)
