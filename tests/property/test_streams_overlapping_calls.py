@@ -8,7 +8,6 @@ import pytest
 
 from streamkeep.streams import App
 from streamkeep.streams.engine.context import Write
-from streamkeep.streams.runtime.paced_task import pacing_of
 from streamkeep.streams.runtime.turns import Turns
 from tests.support.streams.random_topology import Case, batches
 
@@ -48,7 +47,7 @@ def stumble(run, rng):
     caller = run.environment.caller = RandomCaller(rng)
     turns = Turns(caller, count(step=0.001).__next__)
     for spec in run.tasks:
-        run.start(spec, pacing_of(spec))
+        run.start(spec)
     for _ in range(rng.choice([20, 200])):
         turns.set_tasks(run.tasks.values())
         turns.run(0.02)
@@ -57,8 +56,7 @@ def stumble(run, rng):
                 run.commit(paced.task)
                 paced.note_commit()
         if rng.random() < 0.1:
-            spec = rng.choice(list(run.tasks))
-            run.start(spec, pacing_of(spec))
+            run.start(rng.choice(list(run.tasks)))
     turns.set_tasks(())
     for spec in run.tasks:
         run.start(spec)

@@ -12,7 +12,6 @@ from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.columns import group_indexes, picker
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.inputs import Input
-from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import MemoryBackend
@@ -63,10 +62,10 @@ class MemoryRun(Queries):
         for spec in layout.tasks:
             self.start(spec)
 
-    def start(self, spec: TaskSpec, pacing: Pacing = UNPACED) -> None:
+    def start(self, spec: TaskSpec) -> None:
         """Start a task from its last commit, replacing its running instance if it has one."""
         backends = {each.topic: self._backends[each] for each in spec.changelogs}
-        task = self.tasks[spec] = Task(spec, self.environment, backends, self._offsets, pacing=pacing)
+        task = self.tasks[spec] = Task(spec, self.environment, backends, self._offsets)
         for each in task.inputs:
             self._inputs[each.topic_partition], each.has_more = each, False
             for batch in self._logs[each.topic_partition]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections import deque
@@ -51,7 +52,7 @@ class Input(Operator, ABC):
         """The offset after the last fetched record."""
         self.has_more = True
         """Whether the partition may have records that have not been fetched yet."""
-        self.limit = context.pacing.first_slice
+        self.limit = sys.maxsize
         """The most records that `process` takes at once, if it can split them."""
         self.taken = 0
         """The size of the slice that `process` has taken since the last `resize`."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from streamkeep.streams.engine.calls import CallPolicy, Calls
 from streamkeep.streams.engine.columns import Columns
-from streamkeep.streams.engine.context import Context, Phase
+from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -27,10 +27,6 @@ class MapAsync(Operator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context)
         self.policy: CallPolicy = step.config
-        self.is_resumable = any(step in each for each in context.pacing.resumable.values())
-        """Whether the pending records have had no effect yet, so that their source can commit the offset of
-        the first one. Results are then passed on without waiting for the rest of their batch.
-        """
         self.pending = 0
         """The number of records that have been received but not passed on."""
         self._caller = context.environment.caller
@@ -39,13 +35,19 @@ class MapAsync(Operator):
         self._done = 0
         """How many records of the first batch have been passed on."""
 
+    @property
+    def is_resumable(self) -> bool:
+        """Return whether the pending records have had no effect yet, so that their source can commit the
+        offset of the first one. Results are then passed on without waiting for the rest of their batch.
+        """
+        return any(self.step in each for each in self.context.pacing.resumable.values())
+
     def receive(self, batch: Columns, _side: int) -> None:
         calls = Calls(self.policy, batch.values)
         self._queue.append(_Pending(batch, calls))
         self.pending += len(batch)
         self._caller.start(calls)
-        is_deferred = self.context.pacing.defers_calls and self.context.phase is Phase.RUNNING
-        while self._queue and not is_deferred:
+        while self._queue and not self.context.pacing.defers_calls:
             self._caller.wait(None)
             self.collect()
 

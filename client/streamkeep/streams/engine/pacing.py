@@ -1,4 +1,4 @@
-"""The modes in which a task takes its input. They are fixed when the task is created."""
+"""The modes in which a task takes its input. Its owner chooses them once, with `Task.pace`."""
 
 from __future__ import annotations
 

@@ -111,9 +111,8 @@ class Task:
         offsets: Mapping[TopicPartition, CommittedOffset],
         *,
         is_committed: bool = True,
-        pacing: Pacing = UNPACED,
     ) -> None:
-        self.context = Context(environment, spec.partition, backends, pacing)
+        self.context = Context(environment, spec.partition, backends)
         self.operators = _connect(spec.steps, self.context)
         inputs = [each for each in self.operators.values() if isinstance(each, Input)]
         self.inputs = sorted(inputs, key=lambda each: (not each.step.is_table, each.step.topic))
@@ -122,9 +121,6 @@ class Task:
         When event times are equal, the inputs are processed in this order.
         """
         self.sources = [each for each in self.inputs if isinstance(each, Source)]
-        for source in self.sources:
-            resumable = (self.operators[step] for step in pacing.resumable.get(source.step, ()))
-            source.calling = [each for each in resumable if isinstance(each, MapAsync)]
         self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
         self.retained = {
             each.step.topic: each for each in self._stateful if isinstance(each, RetainedWindows)
@@ -146,6 +142,16 @@ class Task:
         self._resume(offsets)
         self._committed = self._progress() if is_committed else []
         self._has_results = False
+
+    def pace(self, pacing: Pacing) -> None:
+        """Choose how the task takes its input, once it has been filled."""
+        assert self.context.pacing is UNPACED, "a task has only one owner that paces it"
+        self.context.pacing = pacing
+        for each in self.inputs:
+            each.limit = pacing.first_slice
+        for source in self.sources:
+            resumable = (self.operators[step] for step in pacing.resumable.get(source.step, ()))
+            source.calling = [each for each in resumable if isinstance(each, MapAsync)]
 
     def step(self) -> bool:
         """Process the next queued records, choosing the input partition by event time, and return True. The
@@ -172,7 +178,7 @@ class Task:
     @contextmanager
     def filling(self) -> Iterator[None]:
         """Put the task into the filling phase. If the block fails, the task stays there and cannot run."""
-        assert self.context.phase is Phase.RUNNING, "a task is filled only once"
+        assert self.context.pacing is UNPACED, "filling must wait for its calls"
         self.context.phase = Phase.FILLING
         yield
         self.context.phase = Phase.RUNNING

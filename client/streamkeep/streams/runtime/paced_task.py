@@ -10,7 +10,7 @@ from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.pacing import Pacing
 from streamkeep.streams.engine.stateless import MapBatches
 from streamkeep.streams.engine.step import Role, Step
-from streamkeep.streams.engine.task import Task, TaskSpec
+from streamkeep.streams.engine.task import Task
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
@@ -39,15 +39,6 @@ class State(Enum):
     """The task takes no input until its calls have finished and it has committed."""
 
 
-def pacing_of(spec: TaskSpec) -> Pacing:
-    """Return the modes with which to create a task for a `PacedTask`."""
-    if not _can_slice(spec.steps):
-        return Pacing(defers_calls=True)
-    sources = (step for step in spec.steps if step.role is Role.SOURCE)
-    resumable = {source: list(_resumable_steps(source, spec.steps)) for source in sources}
-    return Pacing(first_slice=1, defers_calls=True, resumable=resumable)
-
-
 class PacedTask:
     """A task whose `map_async` calls continue between its turns.
 
@@ -56,7 +47,7 @@ class PacedTask:
     """
 
     def __init__(self, task: Task, now_s: Callable[[], float]) -> None:
-        assert task.context.pacing.defers_calls, "the task must be created with `pacing_of`"
+        task.pace(_pacing(list(task.operators)))
         self.task = task
         self.calling = [each for each in task.operators.values() if isinstance(each, MapAsync)]
         self.progress_s = now_s()
@@ -183,6 +174,13 @@ class PacedTask:
         self._returned, self._sliced_s = 0, now_s
         concurrency = min(each.policy.concurrency for each in self.calling)
         return max(concurrency * (1 if self._reads_ahead else _WAVES), min(quick, _MAX_PENDING / 2))
+
+
+def _pacing(steps: Sequence[Step]) -> Pacing:
+    if not _can_slice(steps):
+        return Pacing(defers_calls=True)
+    resumable = {step: list(_resumable_steps(step, steps)) for step in steps if step.role is Role.SOURCE}
+    return Pacing(first_slice=1, defers_calls=True, resumable=resumable)
 
 
 def _can_slice(steps: Iterable[Step]) -> bool:

@@ -27,7 +27,7 @@ _FIRST_SLICE = 16
 def commit_up_to_failure(
     failed: Task,
     completed: Offsets,
-    restart: Callable[[Pacing], Task],
+    restart: Callable[[], Task],
     read: Callable[[Offsets, Offsets], list[ConsumedBatch]],
     commit: Callable[[list[Task]], object],
 ) -> ProcessingError | None:
@@ -37,7 +37,8 @@ def commit_up_to_failure(
     """
     error, ends = None, _before_failure(failed) or completed
     while ends:
-        task = restart(Pacing(first_slice=_FIRST_SLICE))
+        task = restart()
+        task.pace(Pacing(first_slice=_FIRST_SLICE))
         inputs = {each.topic_partition: each for each in task.inputs}
         starts = {name: each.position for name, each in inputs.items() if each.position < ends[name]}
         if not starts:

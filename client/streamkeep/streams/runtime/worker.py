@@ -13,7 +13,6 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.filling.filler import Filler
 from streamkeep.streams.engine.inputs import Input, Source
-from streamkeep.streams.engine.pacing import Pacing
 from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
@@ -23,7 +22,7 @@ from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_join
 from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.loading import read_below
 from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
-from streamkeep.streams.runtime.paced_task import PacedTask, pacing_of
+from streamkeep.streams.runtime.paced_task import PacedTask
 from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.salvage import Offsets, commit_up_to_failure, read_again
@@ -99,6 +98,7 @@ class Worker:
         self._turns = Turns(self._environment.caller, self._now_s)
         self._restored: dict[TaskSpec, Restored] = {}
         self._committed: dict[TopicPartition, CommittedOffset] = {}
+        self._unfilled: set[Task] = set()
         self._is_busy = False
         self._rebalanced_s = self._resent_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
 
@@ -303,17 +303,18 @@ class Worker:
             )
         return None
 
-    def _restart(self, task: Task, pacing: Pacing) -> Task:
+    def _restart(self, task: Task) -> Task:
         """Return a new task that begins at the last commit of `task`, and shares its stores."""
         spec = next(spec for spec, each in self.tasks.items() if each is task)
         offsets = {each: self._committed[each] for each in spec.inputs}
-        return self._fill(self._new_task(spec, self._restored[spec]._replace(offsets=offsets), pacing))
+        return self._fill(self._new_task(spec, self._restored[spec]._replace(offsets=offsets)))
 
-    def _new_task(self, spec: TaskSpec, restored: Restored, pacing: Pacing) -> Task:
+    def _new_task(self, spec: TaskSpec, restored: Restored) -> Task:
         self._restored[spec] = restored
         self._committed |= restored.offsets
-        backends, offsets, is_committed = restored
-        return Task(spec, self._environment, backends, offsets, is_committed=is_committed, pacing=pacing)
+        return Task(
+            spec, self._environment, restored.backends, restored.offsets, is_committed=restored.is_committed
+        )
 
     def _fill(self, task: Task) -> Task:
         read = partial(read_below, self.session.client, self._stopping)
@@ -356,7 +357,7 @@ class Worker:
         with ExitStack() as unowned:
             for backend in (each for restored in ready.values() for each in restored.backends.values()):
                 unowned.callback(backend.close)
-            started = {spec: self._new_task(spec, each, pacing_of(spec)) for spec, each in ready.items()}
+            started = {spec: self._new_task(spec, each) for spec, each in ready.items()}
             unowned.pop_all()
         if started:
             self.restoring = [spec for spec in self.restoring if spec not in started]
@@ -388,9 +389,11 @@ class Worker:
             before[spec].close()
             del self._restored[spec]
         # Filling calls the user's functions. They may query the published tasks, which starts the others.
-        for task in [task for spec, task in tasks.items() if spec not in before]:
-            self._fill(task)
+        started = [task for spec, task in tasks.items() if spec not in before]
+        self._unfilled.update(started)
+        for task in started:
+            self._unfilled.remove(self._fill(task))
         tasks = self.tasks
         self.inputs = {each.topic_partition: each for task in tasks.values() for each in task.inputs}
-        self._turns.set_tasks(tasks.values())
+        self._turns.set_tasks([task for task in tasks.values() if task not in self._unfilled])
         self._environment.metrics.tasks, self._environment.metrics.restoring = len(tasks), len(self.restoring)
