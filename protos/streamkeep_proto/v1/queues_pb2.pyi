@@ -165,6 +165,7 @@ class Settlement(_message.Message):
     DISCARDED_FIELD_NUMBER: _builtins.int
     REJECTED_FIELD_NUMBER: _builtins.int
     EXHAUSTED_FIELD_NUMBER: _builtins.int
+    RELEASE_DUE_TIMES_MS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     @_builtins.property
@@ -205,6 +206,12 @@ class Settlement(_message.Message):
     def exhausted(self) -> Global___OffsetRanges:
         """Likewise, records that have reached a share group's delivery limit."""
 
+    @_builtins.property
+    def release_due_times_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Empty, or for each range of `released`: the due time for which it waits, in ms since 1970-01-01 UTC; 0 = none.
+        A host whose clock is ahead of the member's stores this time. Hosts of 0.6.0 and earlier ignore it.
+        """
+
     def __init__(
         self,
         *,
@@ -218,10 +225,11 @@ class Settlement(_message.Message):
         discarded: Global___OffsetRanges | None = ...,
         rejected: Global___OffsetRanges | None = ...,
         exhausted: Global___OffsetRanges | None = ...,
+        release_due_times_ms: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -377,6 +385,7 @@ class AlterQueueRequest(_message.Message):
     DISCARD_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     REDEFINE_FIELD_NUMBER: _builtins.int
+    REWIND_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     paused: _builtins.bool
@@ -403,6 +412,12 @@ class AlterQueueRequest(_message.Message):
         GROUP_NOT_EMPTY if it has members, or dead letters in a topic that it would leave.
         """
 
+    @_builtins.property
+    def rewind(self) -> Global___QueueOffsets:
+        """Delivers the records from these offsets on again, and keeps all unfinished records before them. Fails with
+        GROUP_NOT_EMPTY if the queue has members. Hosts of 0.6.0 and earlier refuse it.
+        """
+
     def __init__(
         self,
         *,
@@ -413,16 +428,65 @@ class AlterQueueRequest(_message.Message):
         discard: Global___DeadLetterEnd | None = ...,
         restore: Global___RestoreQueue | None = ...,
         redefine: Global___JoinQueue | None = ...,
+        rewind: Global___QueueOffsets | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore", "redefine"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore", "redefine", "rewind"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
 Global___AlterQueueRequest: _TypeAlias = AlterQueueRequest  # noqa: Y015
+
+@_typing.final
+class QueueOffsets(_message.Message):
+    """Offsets in the partitions of a queue."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class OffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    OFFSETS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The id of the queue's topic, 16 bytes."""
+    @_builtins.property
+    def offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """By partition."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        offsets: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets", b"offsets", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueOffsets: _TypeAlias = QueueOffsets  # noqa: Y015
 
 @_typing.final
 class CreateQueue(_message.Message):
@@ -562,21 +626,81 @@ class DescribeQueueRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class CountAtEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     QUEUE_FIELD_NUMBER: _builtins.int
+    COUNT_AT_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
+    @_builtins.property
+    def count_at(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """By partition: an offset on both sides of which the host counts the jobs, for `DescribeQueueResponse.counts`."""
+
     def __init__(
         self,
         *,
         queue: _builtins.str = ...,
+        count_at: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count_at", b"count_at", "queue", b"queue"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeQueueRequest: _TypeAlias = DescribeQueueRequest  # noqa: Y015
+
+@_typing.final
+class JobCount(_message.Message):
+    """The jobs of one partition that a reset to an offset, or the deletion of the records before it, would affect."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    UNFINISHED_BEFORE_FIELD_NUMBER: _builtins.int
+    FINISHED_FROM_FIELD_NUMBER: _builtins.int
+    IS_ESTIMATE_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition."""
+    unfinished_before: _builtins.int
+    """The unfinished records or dead letters before the offset. Unread transaction markers count too."""
+    finished_from: _builtins.int
+    """The finished offsets from the offset on. They include transaction markers and the gaps of compaction."""
+    is_estimate: _builtins.bool
+    """The host is still rereading records that it needs for exact numbers."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        unfinished_before: _builtins.int = ...,
+        finished_from: _builtins.int = ...,
+        is_estimate: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished_from", b"finished_from", "is_estimate", b"is_estimate", "partition", b"partition", "unfinished_before", b"unfinished_before"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___JobCount: _TypeAlias = JobCount  # noqa: Y015
 
 @_typing.final
 class DescribeQueueResponse(_message.Message):
@@ -586,6 +710,7 @@ class DescribeQueueResponse(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
+    COUNTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """NOT_LEADER, GROUP_LOADING, UNKNOWN_GROUP; absent on success."""
@@ -594,15 +719,20 @@ class DescribeQueueResponse(_message.Message):
     def queue(self) -> Global___QueueInfo:
         """Set on success."""
 
+    @_builtins.property
+    def counts(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobCount]:
+        """One for each entry of `count_at`. Hosts of 0.6.0 and earlier leave this empty."""
+
     def __init__(
         self,
         *,
         error: _errors_pb2.Error | None = ...,
         queue: Global___QueueInfo | None = ...,
+        counts: _abc.Iterable[Global___JobCount] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "queue", b"queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "queue", b"queue"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["counts", b"counts", "error", b"error", "queue", b"queue"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -661,6 +791,9 @@ class QueueInfo(_message.Message):
     DEAD_LETTERED_FIELD_NUMBER: _builtins.int
     IS_NEAR_LIMIT_FIELD_NUMBER: _builtins.int
     ACTIVE_FIELD_NUMBER: _builtins.int
+    OVERDUE_FIELD_NUMBER: _builtins.int
+    OVERDUE_MS_FIELD_NUMBER: _builtins.int
+    AWAITING_BUCKET_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -707,6 +840,12 @@ class QueueInfo(_message.Message):
     """The number of records that are leased, due or unread, as in the metric `streamkeep_queue_active_jobs`. It is
     absent instead of 0 while the host may not know every record, and from hosts of 0.5.0 and earlier.
     """
+    overdue: _builtins.int
+    """The part of `waiting` whose due time, delay or backoff has passed. Absent from hosts of 0.6.0 and earlier."""
+    overdue_ms: _builtins.int
+    """How long ago the earliest of those times was, in ms. After a change of host, it may be too low."""
+    awaiting_bucket: _builtins.int
+    """The part of `overdue` that is only in the bucket, while reading from there fails or takes over 5 s."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created, or last redefined."""
@@ -767,10 +906,13 @@ class QueueInfo(_message.Message):
         dead_lettered: _builtins.int = ...,
         is_near_limit: _builtins.bool = ...,
         active: _builtins.int | None = ...,
+        overdue: _builtins.int | None = ...,
+        overdue_ms: _builtins.int = ...,
+        awaiting_bucket: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest", "overdue", b"overdue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "active", b"active", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "awaiting_bucket", b"awaiting_bucket", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "overdue", b"overdue", "overdue_ms", b"overdue_ms", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
@@ -778,12 +920,16 @@ class QueueInfo(_message.Message):
     _WhichOneofArgType__active: _TypeAlias = _typing.Literal["_active", b"_active"]  # noqa: Y015
     _WhichOneofReturnType__discarded: _TypeAlias = _typing.Literal["discarded"]  # noqa: Y015
     _WhichOneofArgType__discarded: _TypeAlias = _typing.Literal["_discarded", b"_discarded"]  # noqa: Y015
+    _WhichOneofReturnType__overdue: _TypeAlias = _typing.Literal["overdue"]  # noqa: Y015
+    _WhichOneofArgType__overdue: _TypeAlias = _typing.Literal["_overdue", b"_overdue"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__acknowledged) -> _WhichOneofReturnType__acknowledged | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__active) -> _WhichOneofReturnType__active | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__discarded) -> _WhichOneofReturnType__discarded | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__overdue) -> _WhichOneofReturnType__overdue | None: ...
 
 Global___QueueInfo: _TypeAlias = QueueInfo  # noqa: Y015
 
