@@ -31,6 +31,10 @@ class QueueMetrics:
             "queue_active_jobs", "Jobs that are running, due, or not read yet", ("queue",)
         )
         self._later = metrics.gauge("queue_later_jobs", "Waiting jobs that are due later", ("queue",))
+        self._overdue = metrics.gauge("queue_overdue_jobs", "Waiting jobs whose time has come", ("queue",))
+        self._lateness = metrics.gauge(
+            "queue_overdue_seconds", "How late the most overdue job is", ("queue",)
+        )
         self._outcomes = metrics.counter(
             "queue_outcomes",
             "Records by outcome, since this broker began hosting the queue",
@@ -50,8 +54,8 @@ class QueueMetrics:
         metrics.before_render(self._refresh)
 
     def _refresh(self) -> None:
-        counts = (self._records, self._active, self._later, self._outcomes)
-        for each in (*counts, self._oldest, self._oldest_lease, self._at_limit):
+        counts = (self._records, self._active, self._later, self._overdue, self._outcomes)
+        for each in (*counts, self._lateness, self._oldest, self._oldest_lease, self._at_limit):
             each.clear()
         hosted = ((shard.store, queue) for shard in self._host for queue in shard.queues)
         for store, queue in islice(hosted, MAX_QUEUES):
@@ -71,6 +75,8 @@ class QueueMetrics:
         self._later.labels(info.queue).set(later := count_later(queue, now_ms))
         if not may_be_replaced and (active := count_active(queue, info, later)) is not None:
             self._active.labels(info.queue).set(active)
+        self._overdue.labels(info.queue).set(info.overdue)
+        self._lateness.labels(info.queue).set(info.overdue_ms / 1000)
         for outcome, count in sorted(info.outcomes.items()):
             self._outcomes.labels(info.queue, outcome).inc(count)
         self._oldest.labels(info.queue).set(max(0, now_ms - (info.oldest.timestamp_ms or now_ms)) / 1000)

@@ -8,6 +8,7 @@ from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.queues.demand import count_active, count_later
 from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.queues.job_counts import count_jobs
 from streamkeep_broker.groups.queues.queues import Queues
 from streamkeep_broker.groups.queues.state import QueueState
 from streamkeep_common import methods
@@ -64,7 +65,9 @@ class QueuesService:
                 queue, now_ms = shard.queues.find(request.queue), self._host.clock.now_ms()
                 info = describe_queue(queue, now_ms)
                 _add_progress(info, queue, now_ms)
-                return DescribeQueueResponse(queue=info)
+                return DescribeQueueResponse(
+                    queue=info, counts=list(count_jobs(queue, dict(request.count_at)))
+                )
         except StreamkeepError as error:
             return DescribeQueueResponse(error=to_proto(error))
 
@@ -84,6 +87,8 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
             queues.create(request.queue, request.create.queue, request.create.start_offsets)
         case "redefine":
             queues.redefine(request.queue, request.redefine)
+        case "rewind":
+            queues.rewind(request.queue, request.rewind)
         case "paused":
             queues.pause(request.queue, is_paused=request.paused)
         case "redrive":

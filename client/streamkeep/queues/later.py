@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.producer.due import Retention, check_distance, due_of
-from streamkeep.queues.jobs import AnyJob, Postpone, Reject
-from streamkeep_common.queues import DUE_STEP_MS, MAX_DELAY_MS
+from streamkeep.queues.jobs import AnyJob, Postpone, Reject, state_of
+from streamkeep_common.queues import DEAD_LETTERS, DUE_STEP_MS, MAX_DELAY_MS
 
 CLOCK_TOLERANCE_MS = 3_600_000
 """A job that its sender could schedule is not refused because the worker's clock is this much behind."""
@@ -26,13 +26,22 @@ def not_due(raw: ConsumedBatch[bytes, bytes], now_ms: int) -> dict[int, int | Re
     return found
 
 
+def not_due_after_redrive(
+    raw: ConsumedBatch[bytes, bytes], retention: Retention, now_ms: int
+) -> dict[int, int]:
+    """Return the due times for which redriven jobs wait: those that this retention allows now."""
+    found = not_due(raw, now_ms).items()
+    return {index: due for index, due in found if isinstance(due, int) and retention.outlives(due - now_ms)}
+
+
 def verdict_on(job: AnyJob, due_ms: int, retention: Retention, now_ms: int) -> Postpone | Reject:
     """Return what becomes of a job that has arrived before its due time."""
     if not retention.outlives(age_ms := due_ms - job.timestamp_ms):
-        return _refused(retention.refusal(job.topic, age_ms))
+        reason = retention.refusal(job.topic, age_ms)
+        return Reject(reason) if state_of(job).lease.partition == DEAD_LETTERS else _refused(reason)
     delay_ms = -(-due_ms // DUE_STEP_MS) * DUE_STEP_MS - now_ms
     return Postpone(after_ms=min(max(delay_ms, 1), MAX_DELAY_MS if retention.is_known else RECHECK_MS))
 
 
 def _refused(reason: str) -> Reject:
-    return Reject(f"{reason}. To run the job later, send it again, because a redrive runs it at once")
+    return Reject(f"{reason}. While the job cannot wait for its due time, a redrive runs it at once")

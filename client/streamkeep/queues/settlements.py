@@ -24,9 +24,9 @@ class Settlements:
         """The number of the last report of job outcomes (settlement) that the broker has stored."""
         self._last_sent = 0
         self._unanswered: deque[tuple[Settlement, float]] = deque()
-        self._open: defaultdict[tuple[Outcome, int, int], list[int]] = defaultdict(list)
-        """The offsets of the jobs whose outcomes have not been sent yet, keyed by outcome, partition and
-        retry delay.
+        self._open: defaultdict[tuple[Outcome, int, int, int], list[int]] = defaultdict(list)
+        """The offsets of the jobs whose outcomes have not been sent yet, keyed by outcome, partition,
+        delay and due time.
         """
         self._is_forced = False
 
@@ -46,8 +46,10 @@ class Settlements:
         """Return whether a report that was sent after `time_s` is still unconfirmed."""
         return bool(self._unanswered) and self._unanswered[-1][1] > time_s
 
-    def add(self, outcome: Outcome, partition: int, offset: int, delay_ms: int = 0) -> None:
-        self._open[outcome, partition, delay_ms].append(offset)
+    def add(
+        self, outcome: Outcome, partition: int, offset: int, delay_ms: int = 0, *, due_ms: int = 0
+    ) -> None:
+        self._open[outcome, partition, delay_ms, due_ms].append(offset)
 
     def force(self) -> None:
         """Send the next report of job outcomes even if it is empty. Callers use the response to know that all
@@ -87,16 +89,17 @@ def ranges_of(offsets: Iterable[tuple[int, int]]) -> list[OffsetRange]:
     return [(number, *run) for number, each in by_partition.items() for run in consecutive(sorted(set(each)))]
 
 
-def _settlement(number: int, offsets: Mapping[tuple[Outcome, int, int], list[int]]) -> Settlement:
+def _settlement(number: int, offsets: Mapping[tuple[Outcome, int, int, int], list[int]]) -> Settlement:
     ranges: defaultdict[Outcome, list[OffsetRange]] = defaultdict(list)
     settlement = Settlement(number=number)
-    for (outcome, partition, delay_ms), each in offsets.items():
+    for (outcome, partition, delay_ms, due_ms), each in offsets.items():
         runs = [(partition, start, end) for start, end in consecutive(sorted(each))]
         ranges["released" if outcome == "postponed" else outcome] += runs
         if outcome == "retried":
             settlement.delays_ms.extend([delay_ms] * len(runs))
         elif outcome in ("released", "postponed"):
             settlement.release_delays_ms.extend([delay_ms] * len(runs))
+            settlement.release_due_times_ms.extend([due_ms] * len(runs))
     for outcome, rows in ranges.items():
         getattr(settlement, outcome).CopyFrom(pack_ranges(rows))
     return settlement

@@ -9,6 +9,7 @@ from heapq import nlargest
 from itertools import islice
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.queues.overdue import add_overdue
 from streamkeep_broker.groups.queues.state import PARKED, WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
@@ -27,7 +28,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
     due_ms = [each.time_ms for each in state if each.state == WAITING and each.time_ms > now_ms]
     due_ms += queue.dispatcher.schedule.later_times_ms(now_ms)
     blocking = nlargest(MAX_LISTED, blocked, key=lambda each: len(blocked[each]))
-    return QueueInfo(
+    info = QueueInfo(
         queue=queue.group.name,
         definition=queue.definition,
         is_paused=header.is_paused,
@@ -55,6 +56,8 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         partitions=_describe_partitions(queue),
         outcomes=_outcomes(queue),
     )
+    add_overdue(info, queue, now_ms)
+    return info
 
 
 def _outcomes(queue: HostedQueue) -> dict[str, int]:
@@ -163,5 +166,5 @@ def _problems(queue: HostedQueue, longest_wait_ms: int) -> Iterator[str]:
     if (letters := queue.dead_letter_topic) is not None and TopicSettings.of(letters.settings).compacts:
         yield f"topic {letters.name} is compacted, so it keeps only the last dead letter of each key"
     for partition, source in queue.reader.sources.items():
-        if source.problem:
-            yield f"cannot read {queue.name_of(partition)}: {source.problem}"
+        if problem := source.problem or source.bucket_problem:
+            yield f"cannot read {queue.name_of(partition)}: {problem}"

@@ -23,7 +23,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, repeat
 from typing import NamedTuple, Protocol
 
+from streamkeep_broker.groups.queues.clock_steps import MIN_STEP_MS, ClockSteps
 from streamkeep_broker.groups.queues.due import DueRanges, Lane
+from streamkeep_broker.groups.queues.folding import Folding
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.schedule import Loss, Schedule
@@ -185,6 +187,8 @@ class Dispatcher:
         Rereading finds the records that must wait for an earlier record with the same key.
         """
         self._log_starts: dict[int, int] = {}
+        self._folding = Folding(state, self.schedule, self._log_starts)
+        self._clock_steps = ClockSteps(state)
         self._unfound = state.header.blocked
         """How many blocked records the rereading has yet to find, or None if that is unknown."""
         self._deleted_unread = 0
@@ -225,10 +229,12 @@ class Dispatcher:
 
     def allow_sleep(self, max_wait_ms: int | None) -> None:
         """Let new jobs sleep that are due at most this long after their timestamps. None lets none sleep."""
-        if max_wait_ms is None or self._orders_by_key or self._is_shared:
-            self.schedule.allow(None)
-        else:
-            self.schedule.allow(Waits(self._delay_ms or 0, max_wait_ms))
+        waits = None
+        if max_wait_ms is not None and not (self._orders_by_key or self._is_shared):
+            waits = Waits(self._delay_ms or 0, max_wait_ms)
+        if waits != self.schedule.waits:
+            self.schedule.allow(waits)
+            self._folding.start_over()
 
     def count_between(self, partition: int, start: int, end: int) -> int:
         """Return the number of offsets from `start` up to `end` that can stand for jobs."""
@@ -250,10 +256,10 @@ class Dispatcher:
 
     # --- outcomes ---
 
-    def settle(self, member_id: str, settlement: Settlement, now_ms: int) -> None:
+    def settle(self, member_id: str, settlement: Settlement, now_ms: int, *, ahead_ms: int = 0) -> None:
         """Apply a member's report of the records that it acknowledged, retried, released or dead-lettered.
 
-        A report that was applied before is ignored.
+        A report that was applied before is ignored. `ahead_ms` is how far the clock has lately jumped ahead.
         """
         holder = self.state.holder(member_id)
         if settlement.number <= holder.settled:
@@ -269,14 +275,8 @@ class Dispatcher:
             for each in self.held(member_id, unpack_ranges(ranges)) if ranges.starts else ():
                 self.outcomes["undeliverable"] += each.end - each.start
                 self.state.put(each._replace(state=state, time_ms=0))
-        delays_ms = settlement.release_delays_ms or repeat(0)
-        for released, delay_ms in zip(unpack_ranges(settlement.released), delays_ms, strict=False):
-            for each in self.held(member_id, [released]):
-                if delay_ms:  # A handler has survived the record, so it is not a suspect.
-                    cleared = each._replace(history=each.history._replace(suspicions=0))
-                    self._wait(cleared, "postponed", self._apart_from_delay(now_ms + delay_ms))
-                else:
-                    self._wait(each, "released")
+        if settlement.released.starts:
+            self._release(member_id, settlement, now_ms, ahead_ms)
         for retried, delay_ms in zip(unpack_ranges(settlement.retried), settlement.delays_ms, strict=True):
             for each in self.held(member_id, [retried]):
                 tried = self._workers.tried_after(each.history.tried, holder.number)
@@ -284,6 +284,25 @@ class Dispatcher:
                     failures=each.failures + 1, history=History(each.history.crashes, 0, tried)
                 )
                 self._wait(failed, "retried", now_ms + delay_ms)
+                self._store_earlier(each, ahead_ms)
+
+    def _release(self, member_id: str, settlement: Settlement, now_ms: int, ahead_ms: int) -> None:
+        times_ms = settlement.release_delays_ms or repeat(0), settlement.release_due_times_ms or repeat(0)
+        for released, delay_ms, due_ms in zip(unpack_ranges(settlement.released), *times_ms, strict=False):
+            for each in self.held(member_id, [released]):
+                if delay_ms:  # A handler has survived the record, so it is not a suspect.
+                    cleared = each._replace(history=each.history._replace(suspicions=0))
+                    self._wait(cleared, "postponed", self._apart_from_delay(now_ms + delay_ms))
+                    self._store_earlier(each, now_ms + delay_ms - due_ms if due_ms > 0 else ahead_ms)
+                else:
+                    self._wait(each, "released")
+
+    def _store_earlier(self, each: Range, ahead_ms: int) -> None:
+        """Store the wait of a range that was just settled as if the clock were not `ahead_ms` ahead."""
+        if ahead_ms >= MIN_STEP_MS and (waiting := self.state.at(each.partition, each.start)):
+            self.state.put(
+                waiting._replace(stored_ms=self._apart_from_delay(max(1, waiting.time_ms - ahead_ms)))
+            )
 
     def acknowledge(self, member_id: str, ranges: Iterable[OffsetRange]) -> None:
         if (holder := self.state.holders.get(member_id)) is not None:
@@ -431,14 +450,22 @@ class Dispatcher:
 
     def _count_before(self, partition: int, offset: int) -> int:
         """Return the number of unfinished and unread records before an offset."""
-        ranges = self.state.between(partition, 0, offset)
-        lists = (behind for (number, _), behind in self.blocked.items() if number == partition)
-        return (
-            sum(each.end - each.start for each in ranges if each.state != PARKED)
-            + sum(bisect_left(behind[::2], offset) for behind in lists)
-            + self.schedule.count_before(partition, offset)
-            + self.count_between(partition, self.state.cursors.get(partition, Cursor(offset)).offset, offset)
+        cursor = self.state.cursors.get(partition, Cursor(offset)).offset
+        return self.count_read_before({partition: offset})[partition] + self.count_between(
+            partition, cursor, offset
         )
+
+    def count_read_before(self, offsets: Mapping[int, int]) -> Counter[int]:
+        """Return how many leased, waiting and blocked records each partition has before its offset."""
+        counts: Counter[int] = Counter()
+        for partition, offset in offsets.items():
+            ranges = self.state.between(partition, 0, offset)
+            counts[partition] = sum(each.end - each.start for each in ranges if each.state != PARKED)
+            counts[partition] += self.schedule.count_before(partition, offset)
+        for (partition, _), behind in self.blocked.items():
+            if partition in offsets:
+                counts[partition] += bisect_left(behind[::2], offsets[partition])
+        return counts
 
     def _count_deleted(self, *, expired: int = 0, superseded: int = 0) -> None:
         self.outcomes.update(expired=expired, superseded=superseded)
@@ -475,9 +502,14 @@ class Dispatcher:
         """
         self._cut(partition, 0, cursor)
 
+    def rewind(self, partition: int, offset: int) -> None:
+        """Read a partition again from `offset` on, and keep the unfinished records before it."""
+        self._cut(partition, offset, Cursor(offset))
+
     def _cut(self, partition: int, offset: int, cursor: Cursor) -> None:
         self.state.cut(partition, offset, cursor)
         self.schedule.cut(partition, offset)
+        self._folding.start_over()
         if partition == DEAD_LETTERS:
             self.letters = Letters(self.letters.name)
         else:
@@ -518,6 +550,11 @@ class Dispatcher:
             self._lease_due(turn, records, lane, is_sharing=False)
         self.schedule.wake(now_ms, self._room_for_woken)  # The leases may have made room for the next turn.
         self.schedule.reread(records.span_frame)
+        if self._clock_steps.observe(now_ms):
+            self._folding.start_over()
+            self.schedule.set_alarm(0)
+        else:
+            self._folding.advance(records.span_frame, now_ms, is_needed=self.is_near_limit)
         return turn
 
     @property
@@ -538,6 +575,12 @@ class Dispatcher:
                 2 * turn.records_left < limits.turn_records or 2 * turn.bytes_left < limits.turn_bytes
             ):
                 return
+            if self._awaits_bucket(records, each, turn.now_ms):
+                if lane.is_in_bucket:
+                    return
+                self._due.leave_to_bucket(lane, each, self.schedule.local_starts[lane.partition])
+                turn.records_left -= 1
+                continue
             worker = (
                 workers.for_suspect(each)
                 if lane.is_suspect
@@ -557,6 +600,12 @@ class Dispatcher:
                 turn.records_left -= self._due.collect(turn.now_ms, 1)
             else:
                 return
+
+    def _awaits_bucket(self, records: Records, each: Range, now_ms: int) -> bool:
+        return (
+            self.schedule.is_in_bucket(each.partition, each.start)
+            and records.old_frame(each.partition, each.start, self._due_from(each, now_ms)) is None
+        )
 
     def _due_from(self, first: Range, now_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the bounds of a due range, and of the next ones in its partition that are due."""
@@ -587,7 +636,7 @@ class Dispatcher:
         backlog = min(limit, records.end_offset(partition)) - self.state.cursors[partition].offset
         self._workers.turn_to(partition)
         share = self._workers.share_of(backlog)
-        while self._is_open(turn) and not self.is_at_limit:
+        while self._is_open(turn) and not self.is_at_limit and (is_live or self._has_room_for_letters):
             start = self.state.cursors[partition].offset
             if start >= limit or (frame := records.new_frame(partition, start)) is None:
                 return
@@ -606,6 +655,12 @@ class Dispatcher:
             self.state.set_cursor(partition, Cursor(end, frame.leader_epoch))
             turn.records_left -= 1
             turn.bytes_left -= frame.decoded_bytes // 8  # It may have been decoded without a lease.
+
+    @property
+    def _has_room_for_letters(self) -> bool:
+        """Redriven jobs for later cannot sleep, so a large redrive leaves half the queue to the others."""
+        first, cursor = self.state.first(DEAD_LETTERS), self.state.cursors[DEAD_LETTERS].offset
+        return first is None or 4 * (cursor - first.start) < self._limits.ranges or not self.is_near_limit
 
     def _pass_markers(self, turn: Turn, records: Records, partition: int) -> None:
         """Pass the markers and aborted batches at the read position, so that they do not count as lag."""
@@ -665,7 +720,7 @@ class Dispatcher:
 
         The new leases copy their counts and key from the range `like`, which is empty for new records.
         """
-        partition, _, _, _, failures, losses, _, key, history = like
+        partition, _, _, _, failures, losses, _, key, history, _ = like
         offsets = offsets[: frame.fitting(offsets[: worker.room], worker.room_bytes)]
         for start, end in consecutive(offsets):
             stored = self.state.between(partition, start, end)

@@ -12,12 +12,14 @@ class Lane(NamedTuple):
     """Identifies due records of one partition that are leased in order.
 
     Most records share their partition's main lane. Suspects, and records that are waiting for particular
-    workers, are set aside with those that have the same needs, so that they hold up no others.
+    workers, are set aside with those that have the same needs, so that they hold up no others. So are records
+    that must be fetched from the bucket.
     """
 
     partition: int
     is_suspect: bool = False
     needs: tuple[int, int, int] | None = None
+    is_in_bucket: bool = False
 
 
 def side_lane(each: Range) -> Lane:
@@ -93,9 +95,16 @@ class DueRanges:
         heappop(self._lanes[lane].heap)
         self._add(side_lane(each), each.start)
 
+    def leave_to_bucket(self, lane: Lane, each: Range, local_start: int) -> None:
+        """Move a lane's first range, up to `local_start`, to the lane that waits for the bucket."""
+        heappop(self._lanes[lane].heap)
+        self._add(lane._replace(is_in_bucket=True), each.start)
+        if local_start < each.end:
+            self._state.put(each._replace(start=local_start))
+
     def _add(self, lane: Lane, start: int) -> None:
         (self._lanes.get(lane) or self._lanes.setdefault(lane, _Sweep())).add(start)
 
 
 def _belongs(each: Range, lane: Lane) -> bool:
-    return not each.history.is_suspect if lane.needs is None else side_lane(each) == lane
+    return not each.history.is_suspect if lane.needs is None else side_lane(each)[:3] == lane[:3]

@@ -96,7 +96,7 @@ class HostedQueue:
         self.group = group
         self.definition = group.queue
         self.links: dict[str, Link] = {}
-        self._journal = journal
+        self.journal = journal
         self.state = journal.state
         self.dispatcher = Dispatcher(self.definition, self.state, name=group.name)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
@@ -118,6 +118,7 @@ class HostedQueue:
         self._committed_version = journal.version
         self._was_at_limit = False
         self._finished_count = 0
+        self._steps: Iterator[None] | None = None
         self.exporter = Exporter(environment.clock)
 
     @property
@@ -160,7 +161,7 @@ class HostedQueue:
         if finished_count != self._finished_count:
             self._finished_count = finished_count
             self.state.header.worked_in_mirror = self._mirror_mark or self.state.header.worked_in_mirror
-        self._journal.write(self._append, is_extended=self.is_extended)
+        self.journal.write(self._append, is_extended=self.is_extended)
 
     def _append(self, slot: int, value: QueueSlot) -> None:
         self._store.write([queue_slot_change(self.group.name, slot, value)])
@@ -190,16 +191,16 @@ class HostedQueue:
             keep_letters(state, self.state)
         if self.definition.share_group:
             state.header.letters = letters
-        self.state = self._journal.state = state
+        self.state = self.journal.state = state
         outcomes = self.dispatcher.outcomes
         self.dispatcher = Dispatcher(self.definition, self.state, name=self.group.name)
         self.dispatcher.outcomes = outcomes
         self.follow_topics()
         for partition in self.reader.sources:
             self.reader.restart(partition)
-        self._journal.start_over()
+        self.journal.start_over()
         self.flush()
-        self._commit_offsets()
+        self.commit_offsets()
 
     # --- members ---
 
@@ -242,8 +243,30 @@ class HostedQueue:
 
     # --- turns ---
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether work that was given to `run_alone` is unfinished."""
+        return self._steps is not None
+
+    def run_alone(self, steps: Iterator[None]) -> None:
+        """Take the first step now, and any others in the background, with no turn between them."""
+        if any(True for _ in steps):
+            self._steps = steps
+            self.wake()
+
+    async def _finish_steps(self, steps: Iterator[None]) -> None:
+        try:
+            for _ in steps:
+                await asyncio.sleep(0)
+        except StreamkeepError as error:  # The client that asked for it is repeating its request.
+            _logger.warning("could not change queue %s: %s", self.group.name, error.message)
+        self._steps = None
+        await asyncio.sleep(0)  # The last step may have stopped this queue.
+
     async def _run(self) -> None:
         while True:
+            while self._steps is not None:
+                await self._finish_steps(self._steps)
             responses, wait_s = self._turn()
             if responses or self.state.has_change:
                 await self._store_change()
@@ -313,7 +336,9 @@ class HostedQueue:
         while link.settlements and not (offsets and _touches(link.settlements[0][0], offsets)):
             settlement, count = link.settlements.popleft()
             link.unapplied -= count
-            self.dispatcher.settle(member_id, settlement, now_ms)
+            has_waits = settlement.delays_ms or settlement.release_delays_ms
+            ahead_ms = now_ms - self._environment.retention_clock.now_ms() if has_waits else 0
+            self.dispatcher.settle(member_id, settlement, now_ms, ahead_ms=ahead_ms)
         if link.held is not None and not link.settlements:
             self.dispatcher.release_except(member_id, [*link.held, *staged])
             link.held = None
@@ -386,8 +411,8 @@ class HostedQueue:
         self.flush()
         if now_s >= self._commit_due_s:
             self._commit_due_s = now_s + COMMIT_INTERVAL_S
-            self._commit_offsets()
-            self._committed_version = self._journal.version
+            self.commit_offsets()
+            self._committed_version = self.journal.version
         if now_s >= self._stale_at_s:
             self._stale_at_s = now_s + self._mark_compacted_stale()
         self._rests_until_s = min(now_s + REST_S, self._stale_at_s)
@@ -396,7 +421,7 @@ class HostedQueue:
     def _is_idle(self) -> bool:
         """Whether the queue has no members, and the same state as when it last committed its offsets."""
         has_members = self.group.members or self.state.holders or self.reader.reads_ahead
-        return not (has_members or self.state.has_change) and self._journal.version == self._committed_version
+        return not (has_members or self.state.has_change) and self.journal.version == self._committed_version
 
     def _mark_compacted_stale(self) -> float:
         """Have the cached batches of compacted topics fetched again. Return the seconds until the next call.
@@ -412,7 +437,7 @@ class HostedQueue:
                         source.cached.mark_stale()
         return fresh_s
 
-    def _commit_offsets(self) -> None:
+    def commit_offsets(self) -> None:
         """Commit each partition's lowest unfinished offset for the group, so that tools can measure lag."""
         topic_id, now_ms = self.state.header.topic_id, self._environment.retention_clock.stamp_ms()
         changes = []
@@ -477,6 +502,9 @@ class HostedQueue:
 
     def log_start_moved(self, partition: int, offset: int) -> None:
         self._log_expired(self.dispatcher.expire(partition, offset), self.name_of(partition))
+
+    def local_start_moved(self, partition: int, offset: int) -> None:
+        self.dispatcher.schedule.set_local_start(partition, offset)
 
     def _log_expired(self, count: int, where: str) -> None:
         if count:

@@ -43,6 +43,16 @@ class Journal:
         """Make the next write a snapshot."""
         self._next_slot = SLOTS
 
+    def successor(
+        self, state: QueueState, snapshot: QueueChange, *, is_extended: bool
+    ) -> tuple[Journal, QueueSlot]:
+        """Return a journal of another `state`, and the value of slot 0 with which it replaces this one."""
+        journal = Journal()
+        journal.state, journal._generation, journal._next_slot = state, self._generation + 1, 1
+        state.clear_change()
+        snapshot = snapshot if is_extended else without_extensions(snapshot)
+        return journal, QueueSlot(generation=journal._generation, change=snapshot.SerializeToString())
+
     def replay(self, slots: Mapping[int, QueueSlot]) -> Iterator[None]:
         """Rebuild the queue's state from its stored snapshot and changes, which `slots` holds by slot number.
 

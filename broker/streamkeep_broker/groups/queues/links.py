@@ -145,6 +145,8 @@ class Link:
             delays_ms = each.release_delays_ms
             if delays_ms and (len(delays_ms) != len(each.released.starts) or max(delays_ms) > MAX_DELAY_MS):
                 raise InvalidRequestError(f"each released range needs a delay of at most {MAX_DELAY_MS} ms")
+            if len(each.release_due_times_ms) not in (0, len(delays_ms)):
+                raise InvalidRequestError("give a due time for each released range, or for none")
             if self.unapplied + count > MAX_UNAPPLIED:
                 raise InvalidRequestError(
                     "the member has acknowledged, retried or released more records than one member can have "

@@ -37,6 +37,7 @@ from streamkeep_common.queues import DEAD_LETTERS, consecutive, next_due_step
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 from streamkeep_proto.v1.restore_points_pb2 import QueuePiece
 
+_ROW_BYTES = 9
 _MAX_COUNT = 2**31
 _MAX_TOTAL = 2**62
 
@@ -125,7 +126,7 @@ def could_fit(frozen: FrozenState, max_bytes: int) -> bool:
 
     Each span takes at least a row, and each column of a row at least a byte.
     """
-    if (len(frozen.rows) + len(frozen.spans)) * len(Range._fields) > max_bytes:
+    if (len(frozen.rows) + len(frozen.spans)) * _ROW_BYTES > max_bytes:
         return False
     return sum(each.jobs for each in frozen.spans) <= Limits().records
 

@@ -15,13 +15,12 @@ from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.leader_streams import LeaderStreams
-from streamkeep_broker.groups.queues.portable import checking, importing
+from streamkeep_broker.groups.queues.portable import checking, importing, keep_letters
 from streamkeep_broker.groups.queues.redefinition import (
+    adapting,
     advice_on_change,
     can_become,
-    change_delay,
-    drop_order,
-    move_letters,
+    check_can_drop_order,
 )
 from streamkeep_broker.groups.queues.state import Cursor, QueueState
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
@@ -53,7 +52,14 @@ from streamkeep_common.queues import (
 from streamkeep_common.share_groups import share_queue_name
 from streamkeep_proto.v1.group_records_pb2 import GroupRecord
 from streamkeep_proto.v1.groups_pb2 import JoinGroup
-from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, JoinQueue, RestoreQueue
+from streamkeep_proto.v1.queues_pb2 import (
+    DeadLetterEnd,
+    JoinQueue,
+    QueueChange,
+    QueueDefinition,
+    QueueOffsets,
+    RestoreQueue,
+)
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarkersRequest
 
 
@@ -125,17 +131,15 @@ class Queues:
     def changed(self, change: Change) -> None:
         """React to a `__consumer_offsets` record that was just written.
 
-        A queue starts when it is created or redefined, stops when it is deleted, and wakes up when its
-        members or their transactions change.
+        A queue starts when it is created, stops when it is deleted, and wakes up when its members or their
+        transactions change.
         """
         key, value = change
         kind = key.WhichOneof("key")
         if kind == "queue" and value is None:
             self._hosted.pop(key.queue.group).stop()
-        elif kind == "queue":
-            if key.queue.group in self._hosted:
-                self._hosted[key.queue.group].stop()
-            list(self._restore(self._store.existing(key.queue.group)))  # Only a redefined one has much state.
+        elif kind == "queue" and key.queue.group not in self._hosted:
+            list(self._restore(self._store.existing(key.queue.group)))  # A new queue has little state.
             self._hosted[key.queue.group].start()
         elif kind in ("member", "producer") and (queue := self._hosted.get(getattr(key, kind).group)):
             queue.wake()
@@ -143,6 +147,9 @@ class Queues:
     def _restore(self, group: Group) -> Iterator[None]:
         journal = Journal()
         yield from journal.replay(group.queue_slots)
+        self._host(group, journal)
+
+    def _host(self, group: Group, journal: Journal) -> None:
         self._hosted[group.name] = HostedQueue(
             group,
             journal,
@@ -221,36 +228,50 @@ class Queues:
         return topic
 
     def redefine(self, name: str, expected: JoinQueue) -> None:
-        """Give a queue that has no workers another definition, and keep its unfinished jobs."""
+        """Give a queue that has no workers another definition, and keep its unfinished jobs.
+
+        A large queue is changed in the background. Until that is done, this raises GroupLoadingError.
+        """
         queue, new = self.find(name), expected.definition
         self._check_creation(name, expected, may_differ=True)
         if queue.definition == new:
             return
-        self._check_earlier_letters(expected)
-        if queue.group.members or queue.state.holders:
-            raise GroupNotEmptyError(
-                f"queue {name} has workers, so its definition cannot be changed", advice="Stop them first."
-            )
-        if queue.definition.dead_letters != new.dead_letters:
-            _check_has_no_letters(queue)
-        self._write_definition(queue, expected)
+        if not queue.is_busy:
+            queue.run_alone(self._redefining(queue, expected))
+        if queue.is_busy:
+            raise GroupLoadingError(f"queue {name} is still adapting its jobs to a new definition")
 
-    def _write_definition(self, queue: HostedQueue, expected: JoinQueue) -> None:
-        """Store a definition with the state that goes with it, which restarts the queue."""
-        name, old, new = queue.group.name, queue.definition, expected.definition
+    def _redefining(self, queue: HostedQueue, expected: JoinQueue) -> Iterator[None]:
+        """Adapt a copy of the state, so that the running queue is intact if anything fails."""
+        self._check_redefinition(queue, expected)
         queue.flush()
-        journal, changes = Journal(), []  # A copy, so that the running queue is intact if the write fails.
-        list(journal.replay(queue.group.queue_slots))
-        if old.orders_by_key and not new.orders_by_key:
-            drop_order(name, journal.state, queue.dispatcher)
-        change_delay(journal.state, old, new)
+        version, state, snapshot = queue.journal.version, QueueState(), QueueChange()
+        yield from adapting(state, queue.dispatcher, queue.definition, expected)
+        yield from state.write_snapshot(snapshot)
+        self._check_redefinition(queue, expected)
+        if queue.state.has_change or queue.journal.version != version:
+            raise GroupLoadingError(f"queue {queue.group.name} changed while it was being redefined")
+        self._write_definition(queue, expected.definition, state, snapshot)
+
+    def _check_redefinition(self, queue: HostedQueue, expected: JoinQueue) -> None:
+        old, new = queue.definition, expected.definition
+        self._check_earlier_letters(expected)
+        _check_has_no_workers(queue, "its definition cannot be changed")
         if old.dead_letters != new.dead_letters:
-            move_letters(journal.state, expected.earlier_letters)
-        journal.write(
-            lambda slot, value: changes.append(queue_slot_change(name, slot, value)),
-            is_extended=queue.is_extended,
-        )
-        self._store.write_together([*changes, queue_change(name, new)])
+            _check_has_no_letters(queue)
+        if old.orders_by_key and not new.orders_by_key:
+            check_can_drop_order(queue.group.name, queue.dispatcher)
+
+    def _write_definition(
+        self, queue: HostedQueue, definition: QueueDefinition, state: QueueState, snapshot: QueueChange
+    ) -> None:
+        """Store a definition with the state that goes with it, and restart the queue."""
+        name = queue.group.name
+        journal, slot = queue.journal.successor(state, snapshot, is_extended=queue.is_extended)
+        self._store.write_together([queue_slot_change(name, 0, slot), queue_change(name, definition)])
+        queue.stop()
+        self._host(queue.group, journal)
+        self._hosted[name].start()
 
     def load(self, name: str, request: RestoreQueue, state: QueueState) -> Iterator[None]:
         """Check the state in the request, and fill the empty `state` for `replace`, yielding regularly."""
@@ -272,9 +293,13 @@ class Queues:
             return True
         queue, definition = self._hosted.get(name), request.queue.definition
         if queue is not None and queue.definition != definition:
-            self._write_definition(queue, JoinQueue(definition=definition))
-        self.create(name, request.queue)
-        self.find(name).restore(state, letters=request.state.letters)
+            if not state.header.dead_letters_id and queue.definition.dead_letters == definition.dead_letters:
+                keep_letters(state, queue.state)
+            self._write_definition(queue, definition, state, state.snapshot())
+            self.find(name).commit_offsets()
+        else:
+            self.create(name, request.queue)
+            self.find(name).restore(state, letters=request.state.letters)
         return True
 
     def _check_replacement(self, name: str, request: RestoreQueue) -> TopicImage | None:
@@ -366,6 +391,24 @@ class Queues:
                 queue.reader.restart(key.offset.partition)
         queue.flush()
 
+    def rewind(self, name: str, request: QueueOffsets) -> None:
+        """Deliver the records from these offsets on again, and keep every unfinished job before them."""
+        queue = self.find(name)
+        topic = self._topic(request.topic_id, queue.definition.topic)
+        _check_has_no_workers(queue, "it cannot be rewound")
+        for partition, offset in request.offsets.items():
+            if not 0 <= partition < len(topic.partitions) or offset < 0:
+                raise InvalidGroupRequestError(
+                    f"topic {topic.name} has no offset {offset} in partition {partition}"
+                )
+        for partition, wanted in sorted(request.offsets.items()):
+            offset = max(wanted, queue.reader.sources[partition].log_start_offset)
+            if offset < queue.cursor(partition).offset:
+                queue.dispatcher.rewind(partition, offset)
+                queue.reader.restart(partition)
+        queue.flush()
+        queue.commit_offsets()
+
     # --- transactions ---
 
     def check_staging(self, request: StageOffsetsRequest) -> None:
@@ -399,6 +442,13 @@ class Queues:
         if queue is not None and record is not None and is_committing(record, marker):
             queue.dispatcher.acknowledge(record.member_id, unpack_ranges(record.pending_jobs))
             queue.flush()
+
+
+def _check_has_no_workers(queue: HostedQueue, consequence: str) -> None:
+    if queue.group.members or queue.state.holders:
+        raise GroupNotEmptyError(
+            f"queue {queue.group.name} has workers, so {consequence}", advice="Stop them first."
+        )
 
 
 def _check_has_no_letters(queue: HostedQueue) -> None:

@@ -14,7 +14,7 @@ import logging
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from streamkeep_broker.groups.queues.frames import CachedFrames, DecodedFrames, Frame, FrameCache
 from streamkeep_broker.groups.queues.leader_streams import (
@@ -28,6 +28,7 @@ from streamkeep_broker.groups.store import GroupEnvironment
 from streamkeep_common import methods
 from streamkeep_common.errors import (
     CorruptDataError,
+    CorruptLogError,
     OffsetOutOfRangeError,
     StreamkeepError,
     from_proto,
@@ -58,7 +59,12 @@ MAX_SKIPPED_BYTES = 32 * KIB
 MAX_REFETCHES = 8
 """How many partitions of a queue fetch uncached batches at once, so that these do not evict each other."""
 MAX_SPAN_FETCHES = 2
-"""How many partitions of a queue fetch batches for its schedule at once, in addition."""
+"""How many partitions of a queue fetch batches for its schedule at once, in addition.
+
+Both limits apply to the leaders' disks and to the bucket separately, so that neither waits for the other.
+"""
+BUCKET_PATIENCE_S = 5.0
+"""After this long, a fetch from the bucket is reported as stalled, and one that has failed is repeated."""
 MAX_UNCONVERTED_RECORDS = 500
 """A share group's queue takes batches of Kafka's rows up to this size as they are, to pass them on whole.
 
@@ -66,6 +72,7 @@ Larger ones exceed the clients' default `max.poll.records`. They must be split, 
 """
 RETRY_S = 0.05
 UNKNOWN = -1
+_DAMAGE = (CorruptDataError, CorruptLogError)
 
 _logger = logging.getLogger(__name__)
 
@@ -80,6 +87,10 @@ class Listener(Protocol):
         ...
 
     def log_start_moved(self, partition: int, offset: int) -> None: ...
+
+    def local_start_moved(self, partition: int, offset: int) -> None:
+        """Called with the offset before which the partition's records are only in the bucket."""
+        ...
 
     def truncated(self, partition: int, end: Cursor) -> None:
         """Called when the partition's log was truncated to `end`, below the queue's read position."""
@@ -102,6 +113,10 @@ class Source:
         self.is_end_known = False
         """False until a leader has answered, and while a new one may report a lower end than the real one."""
         self.problem = ""
+        self.local_start_offset = UNKNOWN
+        self.bucket_problem = ""
+        """Why the last fetch from the bucket has failed, which stops no other fetch."""
+        self.bucket_retry_s = 0.0
         self.cached = CachedFrames(cache)
         self.ahead: deque[tuple[int, int]] = deque()
         """The end offset and the size of each prefetched batch that the queue has not passed yet."""
@@ -121,6 +136,19 @@ class Source:
 
         The cause may be one partition's stuck disk, so each queue tries that broker again on its own stream.
         """
+
+
+class Refetch(NamedTuple):
+    """A running fetch of batches that are no longer cached."""
+
+    source: Source
+    offset: int
+    is_for_span: bool
+    began_s: float
+
+    @property
+    def is_in_bucket(self) -> bool:
+        return self.offset < self.source.local_start_offset
 
 
 class TopicReader:
@@ -150,8 +178,7 @@ class TopicReader:
         self._own_streams = LeaderStreams(environment, tasks)
         self._shared_streams = shared_streams
         self._with_new_frames: dict[int, None] = {}
-        self._refetches: dict[Source, Subscription] = {}
-        self._span_fetches: dict[Source, Subscription] = {}
+        self._refetches: dict[Subscription, Refetch] = {}
         self._is_retrying = False
 
     # --- Records ---
@@ -192,31 +219,43 @@ class TopicReader:
             return None  # Retries have no delay, so they would get deleted records before those expire.
         if (found := source.cached.find(offset)) is not None and (allows_stale or not found.is_stale):
             return found
-        if len(self._refetches) < MAX_REFETCHES:
-            self._refetch(self._refetches, source, offset, wanted)
+        self._refetch(source, offset, wanted, is_for_span=False)
         return None
 
     def span_frame(self, partition: int, start: int, end: int) -> Frame | None:
         if (source := self.sources.get(partition)) is None:
             return None
-        if (found := source.cached.find(start)) is None and len(self._span_fetches) < MAX_SPAN_FETCHES:
-            self._refetch(self._span_fetches, source, start, [(start, end)])
+        if (found := source.cached.find(start)) is None:
+            self._refetch(source, start, [(start, end)], is_for_span=True)
         return found
 
     def _refetch(
-        self,
-        running: dict[Source, Subscription],
-        source: Source,
-        offset: int,
-        wanted: Iterable[tuple[int, int]] | None,
+        self, source: Source, offset: int, wanted: Iterable[tuple[int, int]] | None, *, is_for_span: bool
     ) -> None:
         is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
-        if is_fetchable and source not in running and not self._is_retrying:
+        fetch = Refetch(source, offset, is_for_span, self._environment.clock.monotonic())
+        if is_fetchable and not self._is_retrying and self._has_room_for(fetch):
             size_bytes = (
                 REFETCH_BYTES if wanted is None else fetch_bytes(offset, wanted, source.bytes_per_offset)
             )
             if (subscription := self._subscribe(source, Cursor(offset), size_bytes)) is not None:
-                running[source] = subscription
+                self._refetches[subscription] = fetch
+
+    def _has_room_for(self, fetch: Refetch) -> bool:
+        if fetch.is_in_bucket and fetch.began_s < fetch.source.bucket_retry_s:
+            return False
+        kind = fetch.is_for_span, fetch.is_in_bucket
+        running = [it.source for it in self._refetches.values() if (it.is_for_span, it.is_in_bucket) == kind]
+        limit = MAX_SPAN_FETCHES if fetch.is_for_span else MAX_REFETCHES
+        return fetch.source not in running and len(running) < limit
+
+    def stalled_before(self) -> dict[int, int]:
+        """Return the first offset on disk of each partition whose records in the bucket do not arrive."""
+        long_ago_s = self._environment.clock.monotonic() - BUCKET_PATIENCE_S
+        is_slow = any(each.is_in_bucket and each.began_s <= long_ago_s for each in self._refetches.values())
+        return {
+            at: each.local_start_offset for at, each in self.sources.items() if is_slow or each.bucket_problem
+        }
 
     def end_offset(self, partition: int) -> int:
         return self.sources[partition].end_offset if partition in self.sources else UNKNOWN
@@ -243,7 +282,7 @@ class TopicReader:
             self._unsubscribe(source)
             source.cached.clear()
             source.ahead.clear()
-            source.ahead_bytes = 0
+            source.ahead_bytes, source.local_start_offset, source.bucket_problem = 0, UNKNOWN, ""
             self._with_new_frames.pop(partition, None)
             self._retry_soon()
 
@@ -290,15 +329,16 @@ class TopicReader:
         return (streams or self._own_streams).subscribe(broker_id, start, subscriber)
 
     def _unsubscribe(self, source: Source) -> None:
-        for each in (
-            source.subscription,
-            self._refetches.pop(source, None),
-            self._span_fetches.pop(source, None),
-        ):
-            if each is not None:
-                each.link.remove(each.id)
+        for subscription in [each for each, fetch in self._refetches.items() if fetch.source is source]:
+            self._end_refetch(subscription)
+        if source.subscription is not None:
+            source.subscription.link.remove(source.subscription.id)
         source.subscription = None
         source.is_verified = False
+
+    def _end_refetch(self, subscription: Subscription) -> Refetch:
+        subscription.link.remove(subscription.id)
+        return self._refetches.pop(subscription)
 
     def _leader_of(self, source: Source) -> tuple[int, int]:
         found = self._environment.topics.image.partition(source.topic_id, source.number)
@@ -351,6 +391,11 @@ class TopicReader:
             else:
                 self._take_ahead(source, list(_frames(fetched, source.fetch_from.offset, decoded)))
         except StreamkeepError as error:
+            if is_refetch and self._refetches[subscription].is_in_bucket and isinstance(error, _DAMAGE):
+                self._end_refetch(subscription)
+                source.bucket_problem = error.message
+                source.bucket_retry_s = self._environment.clock.monotonic() + BUCKET_PATIENCE_S
+                return
             must_locate = isinstance(error, OffsetOutOfRangeError) and not is_refetch
             earlier_problem = source.problem
             self._failed(source, error)
@@ -360,6 +405,9 @@ class TopicReader:
             return
         source.problem, source.is_verified, source.end_offset = "", True, fetched.last_stable_offset
         source.high_watermark, source.is_end_known = fetched.high_watermark, not fetched.is_watermark_stale
+        if fetched.local_start_offset != source.local_start_offset:
+            source.local_start_offset = fetched.local_start_offset
+            self._listener.local_start_moved(source.partition, fetched.local_start_offset)
         self._note_log_start(source, fetched.log_start_offset)
         self._listener.fetched()
 
@@ -377,16 +425,15 @@ class TopicReader:
 
     def _take_refetched(self, source: Source, subscription: Subscription, frames: list[Frame]) -> None:
         if frames:
-            subscription.link.remove(subscription.id)
-            is_for_span = self._span_fetches.get(source) == subscription
-            del (self._span_fetches if is_for_span else self._refetches)[source]
+            if self._end_refetch(subscription).is_in_bucket:
+                source.bucket_problem = ""
             source.bytes_per_offset = _bytes_per_offset(frames)
         for frame in frames:
             source.cached.add(frame)
 
     def _note_log_start(self, source: Source, offset: int) -> None:
         if offset != source.log_start_offset:
-            source.log_start_offset = offset
+            source.log_start_offset, source.bucket_problem = offset, ""
             self._listener.log_start_moved(source.partition, offset)
             if source.fetch_from.offset < offset:
                 self.restart(source.partition)

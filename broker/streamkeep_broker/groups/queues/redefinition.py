@@ -5,13 +5,25 @@ Jobs that the queue has read get no keys. This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from heapq import heappop, heappush
 from shlex import quote
 
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Limits
-from streamkeep_broker.groups.queues.state import NO_CURSOR, NO_KEY, WAITING, Cursor, QueueState, Range
+from streamkeep_broker.groups.queues.state import (
+    END,
+    NO_CURSOR,
+    NO_KEY,
+    ROWS_PER_STEP,
+    WAITING,
+    Cursor,
+    QueueState,
+    Range,
+)
 from streamkeep_common.errors import GroupLoadingError, GroupNotEmptyError
 from streamkeep_common.queues import DEAD_LETTERS, DUE_STEP_MS
-from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, QueueDefinition
+from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, JoinQueue, QueueDefinition
 
 
 def can_become(old: QueueDefinition, new: QueueDefinition) -> bool:
@@ -40,42 +52,83 @@ def _options(definition: QueueDefinition) -> tuple[str, ...]:
     return f"--order {order}", f"--delay {delay}", f"--dead-letters {definition.dead_letters}"
 
 
-def drop_order(name: str, state: QueueState, dispatcher: Dispatcher) -> None:
-    """Store the jobs that wait for their keys, which a queue with key order only implies."""
+def check_can_drop_order(name: str, dispatcher: Dispatcher) -> None:
     if dispatcher.is_rebuilding:
         raise GroupLoadingError(f"queue {name} has not found the jobs that wait for their keys yet")
-    if state.records.total() + dispatcher.blocked_count > Limits().records:
+    if dispatcher.state.records.total() + dispatcher.blocked_count > Limits().records:
         raise GroupNotEmptyError(
             f"queue {name} can have at most {Limits().records} jobs in progress without its order",
             advice="Let its workers finish some first.",
         )
-    rows = [each._replace(key=NO_KEY) for each in state if each.key]
-    for (partition, _), behind in dispatcher.blocked.items():
-        pairs = zip(behind[::2], behind[1::2], strict=True)
-        rows += [Range(partition, offset, offset + 1, WAITING, time_ms=due_ms) for offset, due_ms in pairs]
-    for row in sorted(rows):
-        state.put(row)
-    state.header.blocked = 0
 
 
-def change_delay(state: QueueState, old: QueueDefinition, new: QueueDefinition) -> None:
-    """Move the jobs that wait for the old delay to the new one. Retried and postponed ones stay.
+def adapting(
+    state: QueueState, running: Dispatcher, old: QueueDefinition, expected: JoinQueue
+) -> Iterator[None]:
+    """Fill the empty `state` with that of a queue without workers, under the `expected` definition.
+
+    This generator yields regularly. The result is valid only if the running queue has not changed meanwhile.
+    """
+    source, new = running.state, expected.definition
+    state.header = replace(source.header)
+    for partition, cursor in source.cursors.items():
+        state.set_cursor(partition, cursor)
+    for span in source.spans.values():
+        state.set_span(span)
+    rows: Iterable[Range] = [row for each in sorted(source.cursors) for row in source.between(each, 0, END)]
+    if old.orders_by_key and not new.orders_by_key:
+        rows, state.header.blocked = _without_order(rows, running), 0
+    old_ms, new_ms = (each.delay_ms if each.HasField("delay_ms") else None for each in (old, new))
+    for number, row in enumerate(rows, 1):
+        state.put(change_delay(row.as_stored(), old_ms, new_ms))
+        if number % ROWS_PER_STEP == 0:
+            yield
+    if old.dead_letters != new.dead_letters:
+        move_letters(state, expected.earlier_letters)
+
+
+def _without_order(rows: Iterable[Range], running: Dispatcher) -> Iterator[Range]:
+    """Yield the ascending `rows` without their keys, merged with the jobs that key order only implies."""
+    successors: list[tuple[Range, Iterator[Range]]] = []
+
+    def follow(behind: Iterator[Range]) -> None:
+        if (first := next(behind, None)) is not None:
+            heappush(successors, (first, behind))
+
+    def before(partition: int, offset: int) -> Iterator[Range]:
+        while successors and successors[0][0][:2] < (partition, offset):
+            first, behind = heappop(successors)
+            follow(behind)
+            yield first
+
+    for row in rows:
+        yield from before(row.partition, row.start)
+        yield row._replace(key=NO_KEY)
+        follow(_blocked_behind(row, running))
+    yield from before(END, END)
+
+
+def _blocked_behind(head: Range, running: Dispatcher) -> Iterator[Range]:
+    pairs = running.blocked.get((head.partition, head.key), ())[:]
+    for at in range(0, len(pairs), 2):
+        yield Range(head.partition, pairs[at], pairs[at] + 1, WAITING, time_ms=pairs[at + 1])
+
+
+def change_delay(each: Range, old_ms: int | None, new_ms: int | None) -> Range:
+    """Move a range that waits for the old delay to the new one. Retried and postponed ones stay.
 
     In a queue with a delay, only the times that it has set are multiples of DUE_STEP_MS.
     """
-    old_ms, new_ms = (each.delay_ms if each.HasField("delay_ms") else None for each in (old, new))
-    if old_ms == new_ms:
-        return
-    for each in [each for each in state if each.state == WAITING and each.time_ms and not each.failures]:
-        if each.partition == DEAD_LETTERS or each.time_ms % DUE_STEP_MS:
-            continue
-        if old_ms is None:  # It was postponed, and the next change must see that.
-            state.put(each._replace(time_ms=each.time_ms + 1))
-        elif new_ms is None:
-            state.put(each._replace(time_ms=0))
-        else:
-            earlier_ms = (old_ms - new_ms) // DUE_STEP_MS * DUE_STEP_MS
-            state.put(each._replace(time_ms=max(0, each.time_ms - earlier_ms)))
+    if old_ms == new_ms or each.state != WAITING or each.failures or each.partition == DEAD_LETTERS:
+        return each
+    if not each.time_ms or each.time_ms % DUE_STEP_MS:
+        return each
+    if old_ms is None:  # It was postponed, and the next change must see that.
+        return each._replace(time_ms=each.time_ms + 1)
+    if new_ms is None:
+        return each._replace(time_ms=0)
+    earlier_ms = (old_ms - new_ms) // DUE_STEP_MS * DUE_STEP_MS
+    return each._replace(time_ms=max(0, each.time_ms - earlier_ms))
 
 
 def move_letters(state: QueueState, earlier: DeadLetterEnd) -> None:

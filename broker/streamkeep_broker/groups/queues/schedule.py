@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Literal, NamedTuple
 
 from streamkeep_broker.groups.queues.frames import Frame
@@ -23,6 +24,8 @@ from streamkeep_common.queues import DUE_STEP_MS, consecutive, next_due_step
 Loss = Literal["expired", "superseded"]
 Reread = Callable[[int, int, int], Frame | None]
 """Given a partition and the bounds of the needed offsets, returns their first batch if it is cached."""
+Part = tuple[int, bool]
+"""A partition, and whether the records meant are only in the bucket. Neither part waits for the other."""
 
 
 class Sizes(NamedTuple):
@@ -46,7 +49,7 @@ class Sizes(NamedTuple):
 
 SIZES = Sizes()
 _LOOK_AHEAD = 128
-_BATCH_COST = 4
+BATCH_COST = 4
 """Rereading a batch costs about as much as rereading this many of its records."""
 
 
@@ -68,10 +71,12 @@ class Schedule:
     def __init__(self, state: QueueState, on_loss: Callable[[Loss, int], None]) -> None:
         self.alarm_ms: int | None = 0 if state.spans else None
         """When `wake` must be called next, even if nothing else happens."""
+        self.local_starts: dict[int, int] = {}
+        """The offset in each partition before which records are only in the bucket."""
         self._state = state
         self._on_loss = on_loss
-        self._sizes = SIZES
-        self._waits: Waits | None = None
+        self.sizes = SIZES
+        self.waits: Waits | None = None
         self._open: dict[int, tuple[SpanId, int]] = {}
         """The span that takes each partition's new jobs, and the offset at which it is full.
 
@@ -79,24 +84,23 @@ class Schedule:
         """
         self._indexes: dict[SpanId, SpanIndex] = {}
         self._scans: dict[SpanId, _Scan] = {}
-        self._due: dict[int, deque[SpanId]] = {}
-        """Each partition's indexed spans that have due jobs, the most overdue first."""
-        self._unread: dict[int, deque[SpanId]] = {}
-        """Each partition's spans that must be reread, likewise."""
-        self._woken: dict[int, deque[int]] = {}
-        """The offsets in each partition that were woken, and may not have been leased yet."""
+        self._due: dict[Part, deque[SpanId]] = {}
+        """Each part's indexed spans that have due jobs, the most overdue first."""
+        self._unread: dict[Part, deque[SpanId]] = {}
+        """Each part's spans that must be reread, likewise."""
+        self._woken: dict[Part, deque[tuple[int, int]]] = {}
+        """The offsets and due times of the jobs that were woken, and may not have been leased yet."""
 
     # --- falling asleep ---
 
     def allow(self, waits: Waits | None) -> None:
         """Say which of the jobs that are read from now on may sleep. None stands for no jobs."""
-        if waits != self._waits:
-            self._waits, self._open = waits, {}
+        self.waits, self._open = waits, {}
 
     @property
     def takes_jobs(self) -> bool:
         state = self._state
-        return self._waits is not None and bool(state.spans or state.records[WAITING] >= self._sizes.few_jobs)
+        return self.waits is not None and bool(state.spans or state.records[WAITING] >= self.sizes.few_jobs)
 
     def skip_awake(self, partition: int, frame: Frame, first: int, stop: int, now_ms: int) -> int:
         """Return a position up to which a new batch's records, from `first` on, cannot sleep."""
@@ -136,31 +140,56 @@ class Schedule:
         span_id, full_at = self._open.get(partition, ((0, 0), 0))
         if offset < full_at:
             return self._state.spans[span_id]
-        if self._waits is None or len(self._state.spans) >= MAX_SPANS:
+        if self.waits is None or len(self._state.spans) >= MAX_SPANS:
             return None
-        return Span(partition, offset, offset, offset, 0, now_ms + 1, 0, 0, 0, *self._waits)
+        return Span(partition, offset, offset, offset, 0, now_ms + 1, 0, 0, 0, *self.waits)
 
     def _open_span(self, span: Span) -> None:
-        sizes = self._sizes
+        sizes = self.sizes
         if (previous := self._open.get(span.partition)) and 4 * self._index_room < sizes.indexed_jobs:
             self._forget(previous[0])  # The last quarter is for the spans that are due.
-        width = min(MAX_WIDTH, sizes.width << len(self._state.spans) // sizes.spans_per_width)
-        self._open[span.partition] = span.id, span.base + width
+        self._open[span.partition] = span.id, span.base + self._width
         self._indexes[span.id] = SpanIndex(span.base, self._index_limit)
+
+    def span_around(self, partition: int, offset: int) -> Span | None:
+        """Return the span that covers an offset below the cursor, or else an empty one that could."""
+        end = min(offset + self._width, self._state.cursors[partition].offset)
+        for span in self._state.spans_of(partition):
+            if span.base <= offset < span.end:
+                return span
+            if offset < span.base:
+                end = min(end, span.base)
+        if self.waits is None or len(self._state.spans) >= MAX_SPANS:
+            return None
+        return Span(partition, offset, end, end, 0, END, 0, 0, 0, *self.waits)
+
+    def is_rereading(self, span: Span) -> bool:
+        return span.id in self._scans
+
+    def replace(self, span: Span) -> None:
+        """Store a span that has gained jobs which were read earlier."""
+        self._forget(span.id)
+        if (opened := self._open.get(span.partition)) and opened[0] < span.id:  # It must not grow over this.
+            del self._open[span.partition]
+        self._store(span)
+
+    @property
+    def _width(self) -> int:
+        return min(MAX_WIDTH, self.sizes.width << len(self._state.spans) // self.sizes.spans_per_width)
 
     @property
     def _index_room(self) -> int:
         indexes = [*self._indexes.values(), *(each.index for each in self._scans.values())]
-        return self._sizes.indexed_jobs - sum(map(len, indexes))
+        return self.sizes.indexed_jobs - sum(map(len, indexes))
 
     @property
     def _index_limit(self) -> int:
-        return max(self._sizes.min_indexed, self._index_room // 16)
+        return max(self.sizes.min_indexed, self._index_room // 16)
 
     def _store(self, span: Span) -> None:
         self._state.set_span(span)
         if span.jobs:
-            self._set_alarm(self._needed_at_ms(span))
+            self.set_alarm(self._needed_at_ms(span))
         else:
             self._forget(span.id)
 
@@ -170,9 +199,9 @@ class Schedule:
         self._scans.pop(span_id, None)
         if span_id == self._open.get(span_id[0], [None])[0]:
             del self._open[span_id[0]]
-        self._set_alarm(0)
+        self.set_alarm(0)
 
-    def _set_alarm(self, time_ms: int) -> None:
+    def set_alarm(self, time_ms: int) -> None:
         self.alarm_ms = time_ms if self.alarm_ms is None else min(self.alarm_ms, time_ms)
 
     # --- waking ---
@@ -184,31 +213,40 @@ class Schedule:
         """
         if self.alarm_ms is not None and self.alarm_ms <= now_ms:
             self._review(now_ms)
-        share = max(1, self._sizes.woken // max(1, len(self._woken)))
-        for partition, due in self._due.items():
-            woken = self._woken[partition]
-            while woken and not self._awaits_first_lease(partition, woken[0], now_ms):
-                woken.popleft()
+        share = max(1, self.sizes.woken // max(1, len(self._woken)))
+        for part, due in self._due.items():
+            woken = self._still_woken(part, now_ms)
             if 2 * len(woken) > share:  # Jobs that are woken together share their batches.
                 continue
             while due and (count := min(room, share - len(woken))) > 0:
-                offsets = self._wake_span(due[0], now_ms, count)
-                woken.extend(offsets)
-                room -= len(offsets)
-                if len(offsets) < count:
+                jobs = self._wake_span(due[0], now_ms, count)
+                self._note_woken(part[0], jobs)
+                room -= len(jobs)
+                if len(jobs) < count:
                     due.popleft()
+
+    def _note_woken(self, partition: int, jobs: Iterable[tuple[int, int]]) -> None:
+        for is_in_bucket, same in groupby(jobs, key=lambda job: self.is_in_bucket(partition, job[0])):
+            self._woken.setdefault((partition, is_in_bucket), deque()).extend(same)
+
+    def _still_woken(self, part: Part, now_ms: int) -> deque[tuple[int, int]]:
+        """Return a part's woken jobs, from the first one that has not been leased."""
+        woken = self._woken.setdefault(part, deque())
+        while woken and not self._awaits_first_lease(part[0], woken[0][0], now_ms):
+            woken.popleft()
+        return woken
 
     def _awaits_first_lease(self, partition: int, offset: int, now_ms: int) -> bool:
         each = self._state.at(partition, offset)
         return each is not None and each[3:6] == (WAITING, 0, 0) and each.time_ms <= now_ms
 
-    def _wake_span(self, span_id: SpanId, now_ms: int, count: int) -> list[int]:
-        """Wake up to `count` of a span's due jobs, and return their offsets."""
+    def _wake_span(self, span_id: SpanId, now_ms: int, count: int) -> list[tuple[int, int]]:
+        """Wake up to `count` of a span's due jobs, and return their ascending offsets and due times."""
         if (index := self._indexes.get(span_id)) is None:
             return []
         span = self._state.spans[span_id]
         if not (jobs := index.take(min(count, index.count_due(now_ms - now_ms % DUE_STEP_MS)))):
-            self._set_alarm(self._needed_at_ms(span))
+            self.set_alarm(self._needed_at_ms(span))
             return []
         assert jobs[0] >= (span.mark_ms, span.mark_offset), "no job is woken twice"
         offsets = sorted(offset for _, offset in jobs)
@@ -223,7 +261,7 @@ class Schedule:
         )
         if not index:
             self._forget(span_id)
-        return offsets
+        return sorted((offset, due_ms) for due_ms, offset in jobs)
 
     def _add_ranges(self, partition: int, offsets: list[int]) -> None:
         # A state that a client has restored may list a sleeping job as a range too, and it may be leased.
@@ -238,24 +276,28 @@ class Schedule:
             if (time_ms := self._needed_at_ms(span)) <= now_ms:
                 needed.append(span)
             else:
-                self._set_alarm(time_ms)
+                self.set_alarm(time_ms)
         for span in sorted(needed, key=lambda each: each.next_ms):
-            lists = self._due if span.id in self._indexes else self._unread
-            lists.setdefault(span.partition, deque()).append(span.id)
+            lists, offset = (
+                (self._due, span.end - 1) if span.id in self._indexes else (self._unread, span.start)
+            )
+            part = span.partition, self.is_in_bucket(span.partition, offset)
+            lists.setdefault(part, deque()).append(span.id)
+        kept = {part: woken for part in self._woken if (woken := self._still_woken(part, now_ms))}
         partitions = {partition for partition, _ in self._state.spans}
-        self._woken = {each: self._woken.get(each) or deque() for each in partitions}
+        self._woken = {(each, False): deque() for each in partitions} | kept
 
     def _needed_at_ms(self, span: Span) -> int:
         if span.id in self._indexes:
             return next_due_step(span.next_ms)
-        return 0 if span.id in self._scans else span.next_ms - self._sizes.lead_ms
+        return 0 if span.id in self._scans else span.next_ms - self.sizes.lead_ms
 
     # --- rereading ---
 
     def reread(self, frame_at: Reread) -> None:
         """Go on indexing the spans that are due soon, as far as their batches have been fetched."""
-        budget = self._sizes.turn_records
-        for partition, unread in self._unread.items():
+        budget = self.sizes.turn_records
+        for (partition, _), unread in self._unread.items():
             while unread:
                 if (span := self._state.spans.get(unread[0])) is None or span.id in self._indexes:
                     unread.popleft()
@@ -264,11 +306,11 @@ class Schedule:
                 if scan.position >= span.end:
                     self._finish_scan(span, scan)
                 elif budget <= 0:
-                    self._set_alarm(0)
+                    self.set_alarm(0)
                     return
                 elif (frame := frame_at(partition, scan.position, span.end)) is not None:
                     _scan_batch(span, scan, frame)
-                    budget -= _BATCH_COST + len(frame.offsets)
+                    budget -= BATCH_COST + len(frame.offsets)
                 else:
                     break
 
@@ -288,9 +330,16 @@ class Schedule:
                 start=scan.first_offset, jobs=scan.jobs, next_ms=index.next_ms, last_ms=scan.last_ms
             )
         )
-        self._set_alarm(0)
+        self.set_alarm(0)
 
     # --- changes to the log ---
+
+    def set_local_start(self, partition: int, offset: int) -> None:
+        if offset != self.local_starts.get(partition, 0):
+            self.local_starts[partition] = offset
+            woken = [job for each in (True, False) for job in self._woken.pop((partition, each), ())]
+            self._note_woken(partition, woken)
+            self.set_alarm(0)
 
     def expire(self, partition: int, log_start: int) -> int:
         """Drop the spans below the log start offset, and return their jobs' number.
@@ -321,11 +370,22 @@ class Schedule:
 
     # --- queries ---
 
-    def count_due(self, now_ms: int) -> int:
+    def is_in_bucket(self, partition: int, offset: int) -> bool:
+        return offset < self.local_starts.get(partition, 0)
+
+    def count_due(self, now_ms: int, spans: Iterable[Span] | None = None) -> int:
         """Return how many sleeping jobs are due. This is an estimate for spans that are yet to be reread."""
-        return sum(
-            self._count_due(each, now_ms) for each in self._state.spans.values() if each.next_ms <= now_ms
-        )
+        spans = self._state.spans.values() if spans is None else spans
+        return sum(self._count_due(each, now_ms) for each in spans if each.next_ms <= now_ms)
+
+    def earliest_times_ms(self, now_ms: int) -> Iterator[int]:
+        """Yield the first due time of each span, and of each part's woken jobs that still await a worker."""
+        yield from (span.next_ms for span in self._state.spans.values())
+        for (partition, _), woken in self._woken.items():
+            for offset, due_ms in sorted(woken, key=lambda job: job[1]):
+                if self._awaits_first_lease(partition, offset, now_ms):
+                    yield due_ms
+                    break
 
     def _count_due(self, span: Span, now_ms: int) -> int:
         index = self._indexes.get(span.id)
@@ -353,14 +413,24 @@ class Schedule:
                 count += _share(span.jobs, span.start, offset, span.end)
         return count
 
+    def prepare_count(self, partition: int, offset: int) -> bool:
+        """Return whether `count_before` is exact. If not, start rereading the span around the offset."""
+        divided = [each.id for each in self._state.spans_of(partition) if each.start < offset < each.end]
+        return self._index_wholly(divided) and not any(each[0] == partition for each in self._scans)
+
     def copy_indexes(self) -> dict[SpanId, SpanIndex] | None:
         """Return a copy of each span's whole index. If some are missing, start rereading, and return None."""
-        spans, indexes = self._state.spans, self._indexes
-        missing = [each for each in spans if each not in indexes or not indexes[each].is_whole]
+        spans = self._state.spans
+        return {each: self._indexes[each].copy() for each in spans} if self._index_wholly(spans) else None
+
+    def _index_wholly(self, span_ids: Iterable[SpanId]) -> bool:
+        """Return whether these spans have whole indexes, and start rereading those that do not."""
+        indexes = self._indexes
+        missing = [each for each in span_ids if each not in indexes or not indexes[each].is_whole]
         for span_id in missing:
             if span_id not in self._scans:
-                self._start_scan(spans[span_id], "superseded", is_whole=True)
-        return None if missing else {each: indexes[each].copy() for each in spans}
+                self._start_scan(self._state.spans[span_id], "superseded", is_whole=True)
+        return not missing
 
 
 def _scan_batch(span: Span, scan: _Scan, frame: Frame) -> None:

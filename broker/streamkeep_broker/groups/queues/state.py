@@ -76,6 +76,13 @@ class Range(NamedTuple):
     """For leased records, when they were leased. For waiting records, when they may next be delivered."""
     key: int = NO_KEY
     history: History = NO_HISTORY
+    stored_ms: int = 0
+    """An earlier time that is stored instead of `time_ms`, or 0. See `clock_steps`."""
+
+    def as_stored(self) -> Range:
+        return (
+            self._replace(time_ms=min(self.time_ms, self.stored_ms), stored_ms=0) if self.stored_ms else self
+        )
 
 
 class Cursor(NamedTuple):
@@ -292,7 +299,7 @@ class QueueState:
 
     def _count(self, each: Range, sign: int) -> None:
         """Add a range of records to the queue's counters and indexes, or remove it if `sign` is -1."""
-        partition, start, end, state, _, _, time_ms, key, history = each
+        partition, start, end, state, _, _, time_ms, key, history, _ = each
         self.range_count += sign
         self.records[state] += sign * (end - start)
         if history is not NO_HISTORY and history.is_suspect:
@@ -322,6 +329,19 @@ class QueueState:
     def snapshot(self) -> QueueChange:
         """Return the queue's whole state, as a change that rebuilds it from an empty state."""
         return encode(self.header, self.cursors, self.holders, list(self), self.spans.values())
+
+    def write_snapshot(self, change: QueueChange) -> Iterator[None]:
+        """Make `change` a snapshot, yielding regularly. The state must not change meanwhile."""
+        rows = list(self)
+        change.CopyFrom(encode(self.header, self.cursors, self.holders, [], self.spans.values()))
+        has_history = any(each.failures or each.losses for each in rows)
+        for first in range(0, len(rows), ROWS_PER_STEP):
+            part = encode(Header(), {}, {}, rows[first : first + ROWS_PER_STEP], has_history=has_history)
+            if first:
+                part.start_deltas[0] -= rows[first - 1].start
+                part.time_deltas[0] -= rows[first - 1].as_stored().time_ms
+                yield
+            change.MergeFrom(part)
 
     def clear_change(self) -> None:
         """Forget the pending modifications, because they have been written to the log."""
@@ -361,10 +381,14 @@ def encode(
     holders: dict[str, Holder],
     rows: Sequence[Range],
     spans: Iterable[Span] = (),
+    *,
+    has_history: bool = False,
 ) -> QueueChange:
-    partitions, starts, ends, states, failures, losses, times_ms, keys, histories = (
+    partitions, starts, ends, states, failures, losses, times_ms, keys, histories, stored_ms = (
         zip(*rows, strict=True) if rows else [()] * len(Range._fields)
     )
+    if any(stored_ms):
+        times_ms = tuple(min(time, stored or time) for time, stored in zip(times_ms, stored_ms, strict=True))
     change = QueueChange(
         **{name: getattr(header, name) for name in Header.__slots__},
         partitions=partitions,
@@ -376,7 +400,7 @@ def encode(
         time_deltas=_deltas(times_ms),
         keys=keys,
     )
-    if any(failures) or any(losses):
+    if has_history or any(failures) or any(losses):
         for column, values in zip(
             (change.crashes, change.suspicions, change.tried), zip(*histories, strict=True), strict=True
         ):
