@@ -30,14 +30,14 @@ async def open_on_loopback(monkeypatch, tmp_path):
 
     buckets = []
 
-    def opened(url, endpoint, keys):
+    def opened(url, endpoint, keys, more_options=""):
         assert urlsplit(endpoint).hostname == "127.0.0.1"
         assert keys
         options = {
             "s3": f"endpoint={endpoint},region=us-east-1",
             "az": f"endpoint={endpoint},account_name=own",
             "gs": f"base_url={endpoint},allow_http=true",
-        }[urlsplit(url).scheme]
+        }[urlsplit(url).scheme] + f",{more_options}"
         buckets.append(open_bucket(url, options=options, credentials=write_keys(tmp_path / "keys", keys)))
         return buckets[-1]
 
@@ -47,7 +47,7 @@ async def open_on_loopback(monkeypatch, tmp_path):
 
 
 @contextmanager
-def stand_in(status=200, body=""):
+def stand_in(status=200, body="", tls=None):
     """A server that gives every request the same response. Yields its URL and the requests."""
     requests = []
 
@@ -67,8 +67,10 @@ def stand_in(status=200, body=""):
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}", requests
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}", requests
         finally:
             server.shutdown()

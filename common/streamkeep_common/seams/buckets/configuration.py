@@ -14,7 +14,7 @@ from typing import Final
 ENVIRONMENT: Final = "environment"
 MACHINE: Final = "machine"
 
-_COMMON_OPTIONS: Final = ("allow_http", "proxy_url", "timeout")
+_COMMON_OPTIONS: Final = ("allow_http", "ca_file", "proxy_url", "timeout")
 _OPTIONS: Final[Mapping[str, tuple[str, ...]]] = {
     "s3": (
         "endpoint",

@@ -1,4 +1,4 @@
-"""Opens obstore's stores and reads its errors, for tiered storage and for the `objects` connector."""
+"""Opens obstore's stores, for tiered storage and for the `objects` connector."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from urllib.parse import urlsplit
 
 from obstore.store import ObjectStore, S3Store, from_url
 
-_CLIENT_OPTIONS = ("allow_http", "proxy_url", "timeout")
+from streamkeep_common.seams.buckets.files import read_authorities
+
+_CLIENT_OPTIONS = ("allow_http", "ca_file", "proxy_url", "timeout")
 _ENDPOINT = re.compile(r"(aws_|azure_(storage_)?)?endpoint(_url)?", re.IGNORECASE)
 _EMULATOR = re.compile(r"(azure_storage_)?use_emulator", re.IGNORECASE)
 _KEY_ID = re.compile(r"(aws_)?access_key_id", re.IGNORECASE)
 _SECRET_KEY = re.compile(r"(aws_)?secret_access_key", re.IGNORECASE)
 _TOKEN = re.compile(r"(aws_)?(session_)?token", re.IGNORECASE)
 _VIRTUAL = re.compile(r"(aws_)?virtual_hosted_style_request", re.IGNORECASE)
-_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>\s*([^\r\n<]*)", re.DOTALL)
-"""Only the message's first line: Azure adds an id and a time, which make each repetition look new."""
 
 
 def open_store(
@@ -26,24 +26,18 @@ def open_store(
 ) -> ObjectStore:
     """Open a store without sending a request. `client` has the defaults of the HTTP client's options.
 
-    Raises ValueError for a malformed endpoint, and the library's errors for other options.
+    Raises ValueError for a malformed endpoint or CA file, and the library's errors for other options.
     """
     client = {**client, **{name: value for name, value in options.items() if name in _CLIENT_OPTIONS}}
     options = {name: value for name, value in options.items() if name not in _CLIENT_OPTIONS}
+    if authorities := read_authorities(url, str(client.pop("ca_file", ""))):
+        client["root_certificate"] = authorities
     if endpoint := _option(options, _ENDPOINT):
         if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
             raise ValueError("options: endpoint must be a URL such as https://host:9000")
         _check_names_bucket(endpoint, urlsplit(url).netloc, options)
         client.setdefault("allow_http", endpoint.startswith("http://"))
     return _store(url, options | {"client_options": client, "retry_config": {"max_retries": retries}})
-
-
-def cause_of(error: Exception) -> str:
-    """Return a readable message for an object store error: the server's message if there is one, and
-    otherwise the client library's message without its debug output.
-    """
-    message = str(error).partition("\n\nDebug source")[0]
-    return f"{found[2]} ({found[1]})" if (found := _ERROR_BODY.search(message)) else message
 
 
 def _check_names_bucket(endpoint: str, bucket: str, options: Mapping[str, Any]) -> None:

@@ -15,7 +15,8 @@ from streamkeep.connect import Secret, Unavailable
 from streamkeep.connect.connectors.files.writing.destination import Destination, Listed
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.partitioned_sink import PartitionedSink
-from streamkeep_common.seams.buckets.library import cause_of, open_store
+from streamkeep_common.seams.buckets.causes import cause_of
+from streamkeep_common.seams.buckets.library import open_store
 from streamkeep_common.seams.buckets.threads import RequestThreads
 from streamkeep_common.seams.real.workers import RealWorkers
 
