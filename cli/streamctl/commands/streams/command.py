@@ -31,6 +31,7 @@ from streamctl.watch import WatchedCommand, query_and_show, watch_option
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.reports.applications import ApplicationRow
+    from streamkeep.streams.topology.about import About
 
 app_argument = click.argument("target", metavar="APP", shell_complete=complete_group)
 
@@ -240,6 +241,9 @@ def lag(_invocation: Invocation, /, *, target: str, watch_s: float | None) -> No
 @click.option(
     "--accept-empty", is_flag=True, help="With --to-datetime, let steps such as running totals start empty."
 )
+@click.option(
+    "--drop-open-windows", is_flag=True, help="With --to-datetime, read no earlier records for open windows."
+)
 @yes_option
 @dry_run_option
 @cluster_options
@@ -252,6 +256,7 @@ def reset(
     steps: tuple[str, ...],
     to_datetime: str | None,
     accept_empty: bool,
+    drop_open_windows: bool,
     yes: bool,
     dry_run: bool,
 ) -> None:
@@ -261,27 +266,34 @@ def reset(
     second time. With --step, only the named steps lose their state, and the application resumes from its
     committed offsets. Asks for confirmation on a terminal.
 
-    With --to-datetime, it reads its streams from that time and its tables whole, and emits only the windows
-    that begin at or after that time. If it has other stateful steps, this needs --accept-empty.
+    With --to-datetime, it reads its streams from that time and its tables whole, and emits the windows that
+    begin at or after that time or are still open. If it has other stateful steps, this needs --accept-empty.
     """
     since_ms = _reset_time(to_datetime, steps, accepts_empty=accept_empty)
+    if drop_open_windows and since_ms is None:
+        raise click.UsageError("--drop-open-windows needs --to-datetime")
     name = app_name(target)
-    from streamctl.commands.streams.resetting import check_steps, check_time
+    from streamctl.commands.streams.resetting import check_inputs, check_steps, check_time
     from streamctl.connection import ask
     from streamkeep.streams.runtime.registry import Registry
     from streamkeep.streams.topology.changes import time_text
 
     async def work(cluster: Cluster, *, validate_only: bool) -> list[str]:
         about, registry = await stored_about(cluster, name), Registry(cluster.client, name)
-        topics = await registry.reset(about, steps, since_ms=since_ms, validate_only=validate_only)
+        topics = await registry.reset(
+            about, steps, since_ms=since_ms, drops_open_windows=drop_open_windows, validate_only=validate_only
+        )
         if validate_only:
-            for warning in await (
-                check_steps(cluster, name, about, steps)
-                if since_ms is None
-                else check_time(cluster, name, about, since_ms, accepts_empty=accept_empty)
-            ):
+            for warning in await check(cluster, about):
                 note(warning)
         return topics
+
+    async def check(cluster: Cluster, about: About) -> list[str]:
+        if since_ms is None:
+            return await (check_steps(cluster, name, about, steps) if steps else check_inputs(cluster, about))
+        return await check_time(
+            cluster, name, about, since_ms, accepts_empty=accept_empty, drops_open_windows=drop_open_windows
+        )
 
     topics = ask(invocation, lambda cluster: work(cluster, validate_only=True))
     what = counted(len(topics), "internal topic") + ("" if steps else " and the offsets")

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
-from streamkeep import StreamkeepError, TopicPartition
-from streamkeep.offsets import AtTime
+from streamkeep import StreamkeepError
+from streamkeep.streams.runtime.input_gaps import describe_gaps
+from streamkeep.streams.runtime.open_windows import skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.changes import time_text
@@ -38,7 +39,7 @@ async def check_steps(cluster: Cluster, name: str, about: About, steps: Sequence
 
 
 async def check_time(
-    cluster: Cluster, name: str, about: About, since_ms: int, *, accepts_empty: bool
+    cluster: Cluster, name: str, about: About, since_ms: int, *, accepts_empty: bool, drops_open_windows: bool
 ) -> list[str]:
     """Return the warnings for a reset to a time. Raises CommandError if state would start empty unasked."""
     if since_ms > cluster.client.clock.now_ms():
@@ -52,22 +53,37 @@ async def check_time(
                 "--accept-empty`, or leave out --to-datetime to reprocess everything."
             )
         warnings.append(f"These steps start empty: {steps}.")
-    for topic, count in (await partition_counts(cluster.admin, stream_topics(about))).items():
-        if topic in about.sinks:
-            warnings.append(f"{topic} is read from its present end, because the application writes it again.")
-        elif await _may_lack_records(cluster, [TopicPartition(topic, it) for it in range(count)], since_ms):
-            warnings.append(
-                f"Records of {topic} from after {since} may have been deleted, so the first windows may be "
-                "incomplete. A later time avoids that."
-            )
-    return warnings
+    warnings += [
+        f"{topic} is read from its present end, because the application writes it again."
+        for topic in stream_topics(about)
+        if topic in about.sinks
+    ]
+    if not drops_open_windows and (skipped := await skipped_topics(cluster.client, name, about, since_ms)):
+        drops_open_windows = True
+        warnings.append(
+            f"{', '.join(skipped)} has unread records from before {since}, which are skipped. "
+            "An earlier time avoids that."
+        )
+    warnings += _window_warnings(about, since, drops_open_windows=drops_open_windows)
+    return warnings + await check_inputs(cluster, about, since_ms)
 
 
-async def _may_lack_records(cluster: Cluster, partitions: Sequence[TopicPartition], since_ms: int) -> bool:
-    """Return whether a partition has lost records, and has none left from before the time."""
-    admin = cluster.admin
-    starts = (await admin.list_offsets(dict.fromkeys(partitions, "earliest"))).values_or_raise()
-    trimmed = [each for each in partitions if starts[each].offset]
-    firsts = (await admin.list_offsets(dict.fromkeys(trimmed, AtTime(0)))).values_or_raise()
-    found = (await admin.list_offsets(dict.fromkeys(trimmed, AtTime(since_ms)))).values_or_raise()
-    return any(firsts[each].offset == found[each].offset for each in trimmed)
+async def check_inputs(cluster: Cluster, about: About, since_ms: int = 0) -> list[str]:
+    """Return warnings for the records that the application cannot read again."""
+    streams = stream_topics(about)
+    starts = {it: since_ms if it in streams else 0 for it in about.sources if it not in about.sinks}
+    # A table's history matters to joins with a stream, and to steps that aggregate its changes.
+    needs_history = streams or any(each.kind in ("window", "other") for each in about.internal.values())
+    return await describe_gaps(cluster.client, starts, () if needs_history else about.sources)
+
+
+def _window_warnings(about: About, since: str, *, drops_open_windows: bool) -> list[str]:
+    names = {each.step for each in about.internal.values() if each.kind == "window"}
+    if not (steps := ", ".join(sorted(names))):
+        return []
+    if drops_open_windows:
+        return [f"These steps lose their open windows that began before {since}: {steps}."]
+    return [
+        f"In {steps}, closed windows that began before {since} keep their results. Open ones are rebuilt "
+        "from their start; `streamctl streams check` names any step for which that is impossible."
+    ]

@@ -14,6 +14,7 @@ from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.calls import Caller
 from streamkeep.streams.engine.columns import Columns, Headers
+from streamkeep.streams.engine.lead_in import LeadIn
 from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.store import Backend
@@ -64,6 +65,7 @@ class Environment:
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)
     """After a reset to a time, the start of each step's first window that has all its records."""
+    lead_in: LeadIn = field(default_factory=LeadIn)
     misplaced: dict[str, str] = field(default_factory=dict)
     """Describes a key that another partitioner has placed, for each changelog whose queries are affected."""
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)

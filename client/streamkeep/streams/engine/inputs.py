@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import accumulate
@@ -15,8 +15,9 @@ import msgspec
 
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.streams.codecs import skipping_none
+from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.aggregation import AggregateTable
-from streamkeep.streams.engine.columns import Columns, Origin, map_column
+from streamkeep.streams.engine.columns import Columns, Headers, Origin, map_column
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.messages import (
@@ -103,6 +104,8 @@ class Source(Input):
         super().__init__(step, context)
         self.time = NO_TIME
         self.silent_ms = 0
+        self.lead_in_end = 0
+        """The records below this offset are the lead-in of a reset."""
         self.concatenates_batches = False
         """Whether small fetched batches are concatenated before processing.
 
@@ -202,8 +205,19 @@ class Source(Input):
             self._warn_of_seconds(min(filter(None, times), default=0))
             if self.step.is_table and None in batch.values:
                 timestamps = batch.timestamps_ms
-        headers = [batch.headers.get(index, ()) for index in range(len(batch))] if batch.headers else None
+        headers = self._headers(batch)
         return Columns(keys, values, times, self._watermarks(times), headers, origin, timestamps=timestamps)
+
+    def _headers(self, batch: ConsumedBatch) -> list[Headers] | None:
+        early = bisect_left(batch.offsets, self.lead_in_end) if self.lead_in_end else 0
+        if not (batch.headers or early):
+            return None
+        headers: list[Headers] = [batch.headers.get(index, ()) for index in range(len(batch))]
+        if self.step in self.context.environment.lead_in.path:
+            headers[:early] = [(*each, lead_in.HEADER) for each in headers[:early]]
+        else:  # A later version of the program has no use for the lead-in.
+            self._dropped |= dict.fromkeys(range(early))
+        return headers
 
     def _warn_of_seconds(self, time: int) -> None:
         if int(time) in LIKELY_SECONDS and self.context.environment.may_warn(

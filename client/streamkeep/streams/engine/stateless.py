@@ -13,11 +13,13 @@ from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.datatypes.defaults import all_with_defaults
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
+from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.decimal_types import with_decimal_types
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.json_types import is_model
 from streamkeep_common.topics import check_topic_name
 
@@ -149,6 +151,23 @@ class MapBatches(Operator):
         if len(results) != len(values):
             raise ValueError(f"the function returned {len(results)} results for {len(values)} values")
         return results
+
+
+class WithoutLeadIn(Operator):
+    """Stands before another operator, and passes it everything but the lead-in of a reset."""
+
+    def __init__(self, target: Operator) -> None:
+        super().__init__(target.step, target.context)
+        self._target = target
+
+    def receive(self, batch: Columns, side: int) -> None:
+        if batch.headers is not None and any(lead_in.HEADER in each for each in batch.headers):
+            batch = batch.take([at for at, each in enumerate(batch.headers) if lead_in.HEADER not in each])
+        if batch.times:
+            self._target.receive(batch, side)
+
+    def receive_watermark(self, watermark: Watermark, side: int) -> None:
+        self._target.receive_watermark(watermark, side)
 
 
 class Sink(Operator):

@@ -18,7 +18,7 @@ from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
-from streamkeep.streams.engine.stateless import MapBatches
+from streamkeep.streams.engine.stateless import MapBatches, WithoutLeadIn
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
@@ -63,6 +63,8 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """The task's recent losses. Only its first input has them."""
     digests: list[str] = msgspec.field(default_factory=list)
     """The versions of the program that have computed the rows of the task's joins, as in `FillPlan`."""
+    lead_in_end: int = 0
+    """The offset at which the lead-in of a reset ends, until the task has passed it."""
 
 
 class StateChange(NamedTuple):
@@ -260,6 +262,7 @@ class Task:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
                 progress.time, progress.silent_ms = each.time_at_position, each.silent_ms
+                progress.lead_in_end = each.lead_in_end if each.position < each.lead_in_end else 0
             offsets[each.topic_partition] = CommittedOffset(
                 each.position, msgspec.json.encode(progress).decode()
             )
@@ -268,19 +271,20 @@ class Task:
     def _resume(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         for each in self.inputs:
             committed = offsets[each.topic_partition]
-            progress = _metadata_of(committed)
+            progress = metadata_of(committed)
             each.fetched = committed.offset
             self.context.losses |= progress.losses
             self.committed_digests[each.step] = progress.digests
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
+                each.lead_in_end = progress.lead_in_end
             for operator in self._stateful:
                 operator.frontier.time = max(
                     operator.frontier.time, progress.steps.get(operator.step.name, NO_TIME)
                 )
         for windows in self._windows:
             windows.committed = _last_kept(windows.step.name, offsets.values())
-        dated = _metadata_of(offsets[self.inputs[0].topic_partition]).watermark_dated
+        dated = metadata_of(offsets[self.inputs[0].topic_partition]).watermark_dated
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
             lookup.watermark_dated = max(times) if dated is None else dated
@@ -292,13 +296,13 @@ def _last_kept(step: str, offsets: Iterable[CommittedOffset]) -> Kept | None:
     """Return what a window step kept at the last commit. An input that the program did not read for a while
     has the metadata of an earlier one.
     """
-    known = [each for each in map(_metadata_of, offsets) if step in each.steps]
+    known = [each for each in map(metadata_of, offsets) if step in each.steps]
     time = max((each.steps[step] for each in known), default=NO_TIME)
     kept = [each.kept.get(step) for each in known if each.steps[step] == time]
     return None if None in kept else max(filter(None, kept), default=None)
 
 
-def _metadata_of(committed: CommittedOffset) -> OffsetMetadata:
+def metadata_of(committed: CommittedOffset) -> OffsetMetadata:
     """Return the event times stored in a committed offset's metadata. An offset that was set externally, as
     by `group reset`, has none and gives the defaults."""
     try:
@@ -318,5 +322,8 @@ def _connect(steps: Sequence[Step], context: Context) -> dict[Step, Operator]:
         elif step.role is not Role.RECEIVE:
             for side, source in enumerate(step.inputs):
                 if source in operators:  # A merged topic may have fewer partitions than the others.
-                    operators[source].outputs.append((operator, side))
+                    is_off_path = context.environment.lead_in.ends_between(source, step)
+                    operators[source].outputs.append(
+                        (WithoutLeadIn(operator) if is_off_path else operator, side)
+                    )
     return operators

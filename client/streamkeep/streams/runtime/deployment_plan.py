@@ -13,12 +13,14 @@ from streamkeep.streams.engine.step import STATEFUL
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
+from streamkeep.streams.runtime.input_gaps import describe_gaps
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About, about, changed_steps, check_compatible, successor
 from streamkeep.streams.topology.changes import Change, describe_changes, time_text
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
+from streamkeep.streams.topology.reprocessing import plan_lead_in, read_from
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.topics import offsets_topic
 
@@ -37,10 +39,13 @@ class Plan:
     """The topics that the program uses."""
     existing: dict[str, int]
     """The partition counts of the topics that exist."""
+    gaps: list[str]
+    """Warnings of the records that are missing from the input after a reset to a time."""
 
     @property
     def changes(self) -> list[Change]:
-        return describe_changes(self.layout, self.stored, self.current, self.existing)
+        changes = describe_changes(self.layout, self.stored, self.current, self.existing)
+        return changes + [Change(each, is_exact=False) for each in self.gaps]
 
     @property
     def changed_steps(self) -> list[str]:
@@ -79,7 +84,16 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
         check_compatible(graph.app, baseline, current, deleted)
         current = successor(baseline, current)
         current.replaced = await records.replaced(baseline, current)
-    return Plan(layout, stored, current, named, existing)
+    return Plan(layout, stored, current, named, existing, await _gaps(client, layout, stored))
+
+
+async def _gaps(client: Client, layout: Layout, stored: About | None) -> list[str]:
+    if stored is None or stored.reprocessing is None or not stored.reprocessing.is_pending:
+        return []
+    earlier, starts = plan_lead_in(layout, stored.reprocessing).starts, read_from(layout, stored.reprocessing)
+    return await describe_gaps(
+        client, {it: min(time, earlier.get(it, time)) for it, time in starts.items() if it in layout.external}
+    )
 
 
 async def check_members(registry: Registry, clock: Clock, fits: Callable[[str], bool]) -> None:

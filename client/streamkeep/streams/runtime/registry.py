@@ -15,6 +15,7 @@ from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.open_windows import find_open_windows, skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import VERSION, About, Reprocessing
 from streamkeep.streams.topology.reprocessing import stream_topics
@@ -109,11 +110,13 @@ class Registry:
         steps: Collection[str],
         *,
         since_ms: int | None = None,
+        drops_open_windows: bool = False,
         validate_only: bool = False,
     ) -> list[str]:
         """Delete the state of the named steps, or all state and offsets if `steps` is empty. Return the
         deleted topics. With `validate_only`, only return the topics that would be deleted. With `since_ms`
-        and no steps, the application then reprocesses from that time instead of from the beginning.
+        and no steps, the application then reprocesses from that time instead of from the beginning. It
+        also rebuilds its open windows, unless `drops_open_windows` is set or the reset skips unread records.
 
         Raises GroupNotEmptyError if the application is running. If a reset is interrupted, the application
         refuses to start until the reset is repeated.
@@ -134,7 +137,7 @@ class Registry:
                 replaced = {step: each for step, each in about.replaced.items() if step not in steps}
                 await self.record(replace(about, internal=kept, replaced=replaced))
             elif since_ms is not None:
-                await self._reset_to_time(about, topics, since_ms)
+                await self._reset_to_time(about, topics, since_ms, drops_open_windows=drops_open_windows)
             else:
                 await self._delete_progress(topics)
                 await self._admin.delete_topic(self.topic)
@@ -145,10 +148,14 @@ class Registry:
             with suppress(UnknownTopicError):
                 await self._admin.delete_topic(topic)
 
-    async def _reset_to_time(self, about: About, topics: Sequence[str], since_ms: int) -> None:
+    async def _reset_to_time(
+        self, about: About, topics: Sequence[str], since_ms: int, *, drops_open_windows: bool
+    ) -> None:
         own = [topic for topic in stream_topics(about) if topic in about.sinks]
         records = StoredRecords(self._client, self.app, await partition_counts(self._admin, own))
         plan = Reprocessing(since_ms, about.sources, {topic: await records.ends(topic) for topic in own})
+        if not (drops_open_windows or await skipped_topics(self._client, self.app, about, since_ms)):
+            plan.open_windows = await find_open_windows(self._client, self.app, about)
         await self.record(replace(about, reprocessing=replace(plan, is_prepared=False)))
         await self._delete_progress(topics)
         await self.record(replace(about, internal={}, replaced={}, reprocessing=plan))

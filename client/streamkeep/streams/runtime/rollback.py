@@ -105,8 +105,8 @@ def _is_watermark(data: bytes | None) -> bool:
 
 
 async def partition_counts(admin: ClusterAdmin, topics: Iterable[str]) -> dict[str, int]:
-    counts = {}
-    for topic in await admin.describe_topics(dict.fromkeys(topics)):
+    counts, names = {}, dict.fromkeys(topics)
+    for topic in await admin.describe_topics(names) if names else ():  # No names would mean all topics.
         with suppress(UnknownTopicError):
             raise_if_error(topic.error)
             counts[topic.name] = len(topic.partitions)

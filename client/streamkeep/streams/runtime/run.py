@@ -29,7 +29,7 @@ from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
 from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker
 from streamkeep.streams.topology.graph import Graph
-from streamkeep.streams.topology.reprocessing import earliest_windows
+from streamkeep.streams.topology.reprocessing import earliest_windows, plan_lead_in
 from streamkeep_common import errors
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.platforms import require_real_threads
@@ -194,6 +194,7 @@ class Run:
             self._client.clock.now_ms,
             deployment.max_letter_bytes,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),
+            lead_in=plan_lead_in(deployment.layout, deployment.about.reprocessing),
         )
 
     def _warn_of_skipped(self, description: str) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from typing import NamedTuple
 
+import msgspec
+
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.consumer import Consumer
@@ -17,7 +19,7 @@ from streamkeep.producer.producer import Producer, RelayProducer
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import STATEFUL, Role
-from streamkeep.streams.engine.task import Commit, TaskSpec
+from streamkeep.streams.engine.task import Commit, OffsetMetadata, TaskSpec
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import restore
@@ -158,7 +160,7 @@ class Session:
                     f"Start over: streamctl streams reset {self.environment.options.name}",
                 )
             starts = await self.deployment.first_offsets(self.member, sorted({*spec.inputs} - {*offsets}))
-            offsets |= {each: CommittedOffset(start) for each, start in starts.items()}
+            offsets |= await self._with_lead_in(starts)
             offsets |= await self._expired_tables(spec, offsets, backends)
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
@@ -167,6 +169,19 @@ class Session:
         # Even an idle task must replace marks that an earlier release left out or an operator overruled.
         is_committed = all(committed.values()) and not self._repartitions.topics
         return Restored(by_topic, offsets, is_committed)
+
+    async def _with_lead_in(
+        self, starts: Mapping[TopicPartition, int]
+    ) -> dict[TopicPartition, CommittedOffset]:
+        """Return the first offsets, moved back to the records of the windows that a reset has left open."""
+        offsets = {each: CommittedOffset(start) for each, start in starts.items()}
+        times = self.environment.lead_in.starts
+        wanted = {each: times[each.topic] for each in starts if each.topic in times}
+        for each, first in (await self.member.offsets_for_times(wanted) if wanted else {}).items():
+            if first is not None and first < starts[each]:
+                metadata = msgspec.json.encode(OffsetMetadata(lead_in_end=starts[each]))
+                offsets[each] = CommittedOffset(first, metadata.decode())
+        return offsets
 
     async def _expired_tables(
         self,

@@ -22,7 +22,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.task import TaskSpec
 from streamkeep.streams.errors import StateError
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnknownGroupError
+from streamkeep_common.errors import OffsetOutOfRangeError, UnknownGroupError
 from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
@@ -147,11 +147,23 @@ def skipped(mirror: MirrorRecord, partition: int) -> range:
 
 
 async def has_records(client: Client, partition: TopicPartition, offsets: range) -> bool:
+    """Return whether the partition still has a committed record at one of these offsets."""
     if not offsets:
         return False
-    async with Consumer(client, reset="earliest") as consumer:
-        await consumer.assign({partition: offsets.start})
-        async with aclosing(consumer.batches(until={partition: offsets.stop})) as batches:
+    try:
+        return await _finds_record(client, partition, offsets.start, offsets.stop)
+    except OffsetOutOfRangeError:  # The processed records of repartition topics are deleted all the time.
+        starts = await ClusterAdmin(client).list_offsets({partition: "earliest"})
+        start = starts.values_or_raise()[partition].offset
+        if start <= offsets.start:
+            raise
+        return await has_records(client, partition, range(start, offsets.stop))
+
+
+async def _finds_record(client: Client, partition: TopicPartition, start: int, end: int) -> bool:
+    async with Consumer(client) as consumer:
+        await consumer.assign({partition: start})
+        async with aclosing(consumer.batches(until={partition: end})) as batches:
             async for batch in batches:
                 if len(batch):
                     return True

@@ -73,6 +73,23 @@ class Replaced(Struct):
     ends: dict[str, dict[int, int]]
 
 
+class OpenWindows(Struct):
+    """How far a window step had come when the application was reset to a time."""
+
+    closed: dict[int, int]
+    """The event time of each task, or NO_TIME."""
+    first_stored: int | None
+    """The start of the oldest session, or of the oldest window in a task without an event time."""
+
+    def after(self, earlier: OpenWindows) -> OpenWindows:
+        """Account for an earlier reset, unless the application has caught up since."""
+        closed = {each: max(time, earlier.closed.get(each, time)) for each, time in self.closed.items()}
+        if closed == self.closed and closed != earlier.closed:
+            return self
+        starts = [each for each in (self.first_stored, earlier.first_stored) if each is not None]
+        return OpenWindows(closed, min(starts, default=None))
+
+
 class Reprocessing(Struct):
     """The time to which the application was last reset, and the topics that it read then."""
 
@@ -84,6 +101,8 @@ class Reprocessing(Struct):
     """Whether it has not been started since."""
     is_prepared: bool = True
     """False until the reset has deleted the state and the offsets."""
+    open_windows: dict[str, OpenWindows] = {}
+    """The steps whose open windows are rebuilt, even if they began before `since_ms`."""
 
 
 class About(Struct):

@@ -7,9 +7,15 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
-from streamkeep.streams.topology.about import About, InternalTopic, kept_aggregates, misfit
+from streamkeep.streams.topology.about import About, InternalTopic, Reprocessing, kept_aggregates, misfit
 from streamkeep.streams.topology.layout import Layout
-from streamkeep.streams.topology.reprocessing import after_sessions, earliest_windows
+from streamkeep.streams.topology.reprocessing import (
+    after_sessions,
+    cuts_window,
+    earliest_windows,
+    first_open_windows,
+    plan_lead_in,
+)
 
 
 class Change(NamedTuple):
@@ -133,11 +139,30 @@ def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
         if step.role is Role.SOURCE and step.config is not None and not step.is_table:
             text = f"'{step.topic}' is read from that timestamp, whatever time= gives earlier records"
             yield Change(text, is_exact=False)
-    for step, time in earliest_windows(layout, current.reprocessing).items():
+    yield from _reprocessed_windows(layout, current.reprocessing)
+
+
+def _reprocessed_windows(layout: Layout, reprocessing: Reprocessing) -> Iterator[Change]:
+    were_open, rebuilt = first_open_windows(layout, reprocessing), plan_lead_in(layout, reprocessing).windows
+    for step, time in earliest_windows(layout, reprocessing).items():
         text = f"step '{step.name}' emits only windows that begin at or after {time_text(time)}"
+        is_exact = time == reprocessing.since_ms and (
+            step.name in reprocessing.open_windows or not cuts_window(step, time)
+        )
         if after_sessions(step):
             text += ", and they lack the sessions that began before the time of the reset"
-        yield Change(text, is_exact=time == current.reprocessing.since_ms)
+        if step in were_open and step in rebuilt:
+            text += ", and those that were still open"
+        elif step in were_open:
+            is_exact = False
+            text += (
+                ". Earlier ones that were still open are lost, because their input cannot be rebuilt; to get "
+                f"them, reset to {time_text(max(0, were_open[step]))} or earlier"
+            )
+        yield Change(text, is_exact)
+        if step.config.window.lateness_ms:
+            text = f"step '{step.name}' no longer corrects closed windows from before {time_text(time)}"
+            yield Change(text, is_exact=False)
 
 
 def time_text(time_ms: int) -> str:

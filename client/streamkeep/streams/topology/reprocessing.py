@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from streamkeep.streams.engine.lead_in import LeadIn, Rebuilt
+from streamkeep.streams.engine.stateless import WithHeaders
 from streamkeep.streams.engine.step import Role, Step
-from streamkeep.streams.times import NO_TIME
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.streams.topology.about import About, Reprocessing
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.windows import WindowSpec, local_day
+
+_KEEP_HEADERS = frozenset(
+    {Role.STATELESS, Role.REKEY, Role.MERGE, Role.LATE, Role.ORDER, Role.LOOKUP, Role.SEND, Role.RECEIVE}
+)
 
 
 def incomplete_steps(about: About) -> list[str]:
@@ -55,6 +61,73 @@ def earliest_windows(layout: Layout, reprocessing: Reprocessing | None) -> dict[
             time += step.config.within_ms
         whole_from[step] = time
     return earliest
+
+
+def plan_lead_in(layout: Layout, reprocessing: Reprocessing | None) -> LeadIn:
+    """Work backwards from the windows that were open, to the times from which their input is needed."""
+    if reprocessing is None:
+        return LeadIn()
+    wanted = {
+        it: at for it, at in first_open_windows(layout, reprocessing).items() if _can_rebuild(layout, it)
+    }
+    needed: dict[Step, int] = {}
+    windows: dict[Step, Rebuilt] = {}
+    for step in reversed(layout.graph.steps):
+        if step not in needed and step not in wanted:
+            continue
+        time = needed.get(step, END_OF_TIME)
+        if step.role is Role.WINDOW:
+            window = step.config.window
+            time = min(wanted.get(step, END_OF_TIME), _first_with(window, time) if step in needed else time)
+            windows[step] = Rebuilt(
+                time, reprocessing.open_windows[step.name].closed if step in wanted else {}
+            )
+            time -= window.size_ms if _is_session(step) else 0
+        for each in (each for each in step.inputs if not each.is_table):
+            needed[each] = min(time, needed.get(each, END_OF_TIME))
+    starts = {step.topic: max(0, time) for step, time in needed.items() if step.role is Role.SOURCE}
+    return LeadIn(starts, needed.keys() | windows.keys(), windows)
+
+
+def first_open_windows(layout: Layout, reprocessing: Reprocessing) -> dict[Step, int]:
+    """Return the start of each step's first open window, if it needs records from before the reset's time."""
+    firsts = {}
+    for step, earliest in earliest_windows(layout, reprocessing).items():
+        if (known := reprocessing.open_windows.get(step.name)) is not None:
+            window = step.config.window
+            times = [each - window.grace_ms for each in known.closed.values() if each != NO_TIME]
+            times += [] if known.first_stored is None else [known.first_stored]
+            if (first := _first_with(window, min(times, default=reprocessing.since_ms))) < earliest:
+                firsts[step] = first
+    return firsts
+
+
+def _can_rebuild(layout: Layout, step: Step) -> bool:
+    """Return whether a lead-in gives a step the input that it had, without any other effect."""
+    return all(_passes_lead_in(layout, each) for each in step.inputs)
+
+
+def _passes_lead_in(layout: Layout, step: Step) -> bool:
+    if step.is_table:
+        return all(each.is_table for each in step.upstream() if each.role is Role.SOURCE)
+    if step.role is Role.SOURCE:
+        return step.topic in layout.external
+    if step.role is Role.WINDOW:
+        return not _is_session(step) and _can_rebuild(layout, step)
+    return step.role in _KEEP_HEADERS and step.operator is not WithHeaders and _can_rebuild(layout, step)
+
+
+def _first_with(window: WindowSpec, time: int) -> int:
+    """Return the start of the first window that includes `time`. A session counts from its last record."""
+    if window.zone:
+        return local_day(window.zone, max(0, time))[0]
+    start = time - window.size_ms + 1
+    return start + -start % window.every_ms if window.kind == "fixed" else start
+
+
+def cuts_window(step: Step, time: int) -> bool:
+    """Return whether a window of the step can begin before `time` and end after it."""
+    return _first_with(step.config.window, time) < time
 
 
 def after_sessions(step: Step) -> bool:

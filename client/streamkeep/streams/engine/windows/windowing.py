@@ -8,8 +8,9 @@ from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
 from streamkeep.streams.aggregates import timed_type
+from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.added_aggregates import reducer_codec
-from streamkeep.streams.engine.columns import Columns, group_indexes
+from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import report_late, report_partly_late
 from streamkeep.streams.engine.messages import Partial
@@ -41,6 +42,7 @@ class WindowOperator(StatefulOperator, ABC):
     def __init__(self, step: Step, context: Context, stored_type: Any) -> None:
         super().__init__(step, context, reducer_codec(step.config.reducer, stored_type))
         self._earliest_start = context.environment.earliest_windows.get(step)
+        self._rebuilt = context.environment.lead_in.windows.get(step)
         self.reducer = with_error_policy(step.config.reducer, context.environment.options)
         self.window: WindowSpec = step.config.window
         self.late: Operator | None = None
@@ -68,12 +70,28 @@ class WindowOperator(StatefulOperator, ABC):
         whether these are the final results of closed windows or running updates.
         """
         if self._earliest_start is not None:
-            results = [each for each in results if each[1] >= self._earliest_start]
+            first = min(self._earliest_start, self._rebuilt.first_start if self._rebuilt else END_OF_TIME)
+            results = [each for each in results if each[1] >= first]
         if not results or final == self.window.emits_updates:
             return
         keys, starts, ends, states, times = zip(*results, strict=True)
         values = list(map(Window, starts, ends, map(self.reducer.result, states)))
-        self.emit(Columns(list(map(self.step.key.decode, keys)), values, times))
+        self.emit(
+            Columns(
+                list(map(self.step.key.decode, keys)), values, times, headers=self._lead_in_headers(results)
+            )
+        )
+
+    def _lead_in_headers(self, results: Sequence[Result]) -> list[Headers] | None:
+        """Mark the results that were emitted before a reset, and that only later windows need again."""
+        if self._rebuilt is None or self._earliest_start is None:
+            return None
+        was_open, partition, grace_ms = self._rebuilt.was_open, self.context.partition, self.window.grace_ms
+        headers: list[Headers] = [
+            () if start >= self._earliest_start or was_open(partition, end + grace_ms) else (lead_in.HEADER,)
+            for _, start, end, _, _ in results
+        ]
+        return headers if any(headers) else None
 
     def emit_late(self, batch: Columns, indexes: Sequence[int]) -> None:
         """Pass late records to the program if it reads them, and otherwise report that they are lost."""

@@ -1,0 +1,59 @@
+"""Finds what retention and compaction have removed from the input that an application reads again."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Sequence
+
+from streamkeep._cluster.client import Client
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.offsets import AtTime, OffsetQuestion, compacted_end
+from streamkeep.streams.runtime.rollback import partition_counts
+from streamkeep.streams.topology.changes import time_text
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError
+
+
+async def describe_gaps(client: Client, starts: Mapping[str, int], tables: Container[str] = ()) -> list[str]:
+    """Return warnings for the topics that may lack records from these timestamps on. Of `tables`, only the
+    latest rows matter, which compaction keeps.
+    """
+    admin, warnings = ClusterAdmin(client), []
+    for topic, count in (await partition_counts(admin, starts)).items():
+        partitions, since_ms = [TopicPartition(topic, each) for each in range(count)], starts[topic]
+        records = f"Records of {topic}" + (f" from after {time_text(since_ms)}" if since_ms else "")
+        try:
+            if await _is_trimmed(admin, partitions, since_ms):
+                warnings.append(f"{records} may have been deleted, so results may be incomplete.")
+            if topic not in tables and await _is_compacted(client, partitions, since_ms):
+                warnings.append(
+                    f"{records} have been compacted, which keeps only the latest of each key. Results that "
+                    "need the others will be incomplete, and replace the earlier ones. To keep those, write "
+                    "to new output topics."
+                )
+        except StreamkeepError as error:
+            warnings.append(f"{records} may be missing; the topic could not be checked: {error.message}")
+    return warnings
+
+
+async def _is_trimmed(admin: ClusterAdmin, partitions: Sequence[TopicPartition], since_ms: int) -> bool:
+    """Return whether a partition has lost records, and has none left from before the time."""
+    trimmed = [each for each, start in (await _offsets(admin, partitions, "earliest")).items() if start]
+    firsts, found = (
+        await _offsets(admin, trimmed, AtTime(0)),
+        await _offsets(admin, trimmed, AtTime(since_ms)),
+    )
+    return any(firsts[each] == found[each] for each in trimmed)
+
+
+async def _is_compacted(client: Client, partitions: Sequence[TopicPartition], since_ms: int) -> bool:
+    for each, first in (await _offsets(ClusterAdmin(client), partitions, AtTime(since_ms))).items():
+        if first >= 0 and max(first, 1) <= await compacted_end(client, each):
+            return True
+    return False
+
+
+async def _offsets(
+    admin: ClusterAdmin, partitions: Sequence[TopicPartition], question: OffsetQuestion
+) -> dict[TopicPartition, int]:
+    answers = (await admin.list_offsets(dict.fromkeys(partitions, question))).values_or_raise()
+    return {each: answer.offset for each, answer in answers.items()}

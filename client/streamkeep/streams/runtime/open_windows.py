@@ -1,0 +1,87 @@
+"""Finds out which windows a stopped application has open, before a reset to a time drops its state."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import load
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import AtTime, confirmed_ends
+from streamkeep.streams.engine.state.store import split_timed_key
+from streamkeep.streams.engine.task import metadata_of
+from streamkeep.streams.exact import PREFIX
+from streamkeep.streams.runtime.offset_copies import OffsetCopies
+from streamkeep.streams.runtime.rollback import partition_counts
+from streamkeep.streams.runtime.state_marks import has_records
+from streamkeep.streams.times import NO_TIME
+from streamkeep.streams.topology.about import About, InternalTopic, OpenWindows
+from streamkeep.streams.topology.reprocessing import stream_topics
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.topics import offsets_topic
+
+Offsets = Mapping[TopicPartition, CommittedOffset]
+
+
+async def find_open_windows(client: Client, app: str, about: About) -> dict[str, OpenWindows]:
+    """Return the open windows by step, including those that an earlier reset has yet to rebuild."""
+    found = dict(about.reprocessing.open_windows) if about.reprocessing else {}
+    windows = {topic: each for topic, each in about.internal.items() if each.kind == "window"}
+    if not windows:
+        return found
+    offsets = await _last_commits(client, app, about)
+    for topic, count in (await partition_counts(ClusterAdmin(client), windows)).items():
+        step, closed = windows[topic].step, dict.fromkeys(range(count), NO_TIME)
+        for each, at in offsets.items():
+            if (time := metadata_of(at).steps.get(step, NO_TIME)) >= 0:
+                closed[each.partition] = max(time, closed.get(each.partition, NO_TIME))
+        now = OpenWindows(closed, await _first_stored(client, topic, windows[topic], closed))
+        found[step] = now.after(found[step]) if step in found else now
+    return found
+
+
+async def skipped_topics(client: Client, app: str, about: About, since_ms: int) -> list[str]:
+    """Return the streams with records before this time that the application has not read yet."""
+    if about.reprocessing is not None and since_ms <= about.reprocessing.since_ms:
+        return []
+    streams = set(stream_topics(about)) - set(about.sinks)
+    offsets = {it: at for it, at in (await _last_commits(client, app, about)).items() if it.topic in streams}
+    targets = await ClusterAdmin(client).list_offsets(dict.fromkeys(offsets, AtTime(since_ms)))
+    ends, skipped = await confirmed_ends(client, offsets), set()
+    for each, target in targets.values_or_raise().items():
+        first = max(offsets[each].offset, metadata_of(offsets[each]).lead_in_end)
+        end = ends[each] if target.offset < 0 else target.offset
+        if each.topic not in skipped and await has_records(client, each, range(first, end)):
+            skipped.add(each.topic)
+    return sorted(skipped)
+
+
+async def _last_commits(client: Client, app: str, about: About) -> Offsets:
+    """Read the copies of the offsets, which keep their event times if the group expires or is reset."""
+    keyed = [topic for topic, each in about.internal.items() if each.kind == "keyed"]
+    counts = await partition_counts(ClusterAdmin(client), [offsets_topic(app), *about.sources, *keyed])
+    if not counts.pop(offsets_topic(app), 0):
+        return {}
+    inputs = (TopicPartition(topic, each) for topic, count in counts.items() for each in range(count))
+    return await OffsetCopies(client, app).fill(dict.fromkeys(inputs))
+
+
+async def _first_stored(
+    client: Client, topic: str, step: InternalTopic, closed: Mapping[int, int]
+) -> int | None:
+    """Return the earliest time in the stores of those tasks whose event time does not imply it."""
+    has_sessions = step.traits[0].startswith("action session-")
+    times = []
+    for partition in (each for each, time in closed.items() if has_sessions or time == NO_TIME):
+        rows = await load(client, TopicPartition(topic, partition), wait=False)
+        times += [_first_start(rows[key]) if has_sessions else split_timed_key(key)[0] for key in rows]
+    return min(times, default=None)
+
+
+def _first_start(sessions: bytes) -> int:
+    """Read the start of a key's oldest session, without the program's types."""
+    first = 1 if sessions.startswith(PREFIX) else 0  # In that form, each array begins with a type tag.
+    return int(msgspec.json.decode(sessions.removeprefix(PREFIX))[first][first])
