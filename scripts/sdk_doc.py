@@ -73,6 +73,7 @@ PARTS: dict[str, list[str]] = {
     ],
     "Work queues": [
         *("QueueConsumer", "Job", "Jobs", "Retry", "Postpone", "Reject", "QueueMetrics", "JobInterceptor"),
+        *("Schedule", "Tick", "ScheduleInfo"),
     ],
     "Administration": ["Admin", "Acl", "AccessDecision", "Quota"],
     "Sharing connections": ["Client"],

@@ -42,6 +42,9 @@ if typing.TYPE_CHECKING:
     from streamkeep.queues.interceptors import JobInterceptor
     from streamkeep.queues.jobs import Job, Jobs, Postpone, Reject, Retry
     from streamkeep.queues.metrics import QueueMetrics
+    from streamkeep.schedules.administration import ScheduleInfo
+    from streamkeep.schedules.schedule import Schedule
+    from streamkeep.schedules.ticks import Tick
     from streamkeep.security import Password, Tls, Token
     from streamkeep.topic_partition import TopicPartition
     from streamkeep_common.image.access import Acl, Quota
@@ -77,7 +80,10 @@ _MODULES = {
     "RecordMetadata": "streamkeep.producer.delivery",
     "Reject": "streamkeep.queues.jobs",
     "Retry": "streamkeep.queues.jobs",
+    "Schedule": "streamkeep.schedules.schedule",
+    "ScheduleInfo": "streamkeep.schedules.administration",
     "StreamkeepError": "streamkeep.errors",
+    "Tick": "streamkeep.schedules.ticks",
     "Tls": "streamkeep.security",
     "Token": "streamkeep.security",
     "TopicPartition": "streamkeep.topic_partition",
@@ -114,7 +120,10 @@ __all__ = [
     "RecordMetadata",
     "Reject",
     "Retry",
+    "Schedule",
+    "ScheduleInfo",
     "StreamkeepError",
+    "Tick",
     "Tls",
     "Token",
     "TopicPartition",

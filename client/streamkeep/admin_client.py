@@ -1,7 +1,7 @@
-"""The public `Admin`: the admin client of one cluster, with the methods for mirror links.
+"""The public `Admin`: the admin client of one cluster, with the methods for mirror links and schedules.
 
-Mirroring is built on the former, so these methods sit above both. They import the mirroring code when they
-are called, which keeps importing `Admin` fast.
+Those are built on the former, so these methods sit above it. They import their code when they are
+called, which keeps importing `Admin` fast.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from streamkeep.mirror.operations.drill import DrillReport
     from streamkeep.mirror.operations.plans import Report
     from streamkeep.mirror.status import MirrorStatus
+    from streamkeep.schedules.administration import ScheduleInfo
 
 _logger = get_logger("streamkeep.admin.admin")
 
@@ -38,6 +39,20 @@ class Admin(TierAdmin):
         from streamkeep._topics.applications import untiered_own_topics
 
         return await untiered_own_topics(self._client, self)
+
+    async def list_schedules(self, queue: str) -> list[ScheduleInfo]:
+        """Return a queue's periodic jobs, sorted by name. Needs `read` on the topic "<queue>.schedules"."""
+        from streamkeep.schedules.administration import list_schedules
+
+        return await list_schedules(self._client, queue)
+
+    async def delete_schedule(self, queue: str, name: str) -> None:
+        """Stop a periodic job. Its enqueued jobs still run, and a worker that still declares it creates it
+        again at its next start. Raises InvalidRequestError if there is no such schedule.
+        """
+        from streamkeep.schedules.administration import delete_schedule
+
+        await delete_schedule(self._client, queue, name)
 
     async def list_mirrors(self) -> list[MirrorStatus]:
         """Return the status of every mirror link that copies into this cluster, sorted by name."""

@@ -38,6 +38,9 @@ It can never change, because transactional ids are hashed to these partitions.
 SCHEMAS_TOPIC = "__schemas"
 """The topic that stores the schema registry's state. Brokers treat it like any other."""
 
+SCHEDULES_SUFFIX = ".schedules"
+"""Follows a queue's name in the name of the topic in which its workers store its periodic jobs."""
+
 CONNECT_TOPIC = "__connect"
 """The topic that stores Connect's connectors. Brokers audit changes to them."""
 

@@ -46,6 +46,9 @@ from streamkeep.producer.record import ProducerRecord
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import Postpone, Reject, Retry
 from streamkeep.queues.metrics import QueueMetrics
+from streamkeep.schedules.administration import ScheduleInfo
+from streamkeep.schedules.schedule import Schedule
+from streamkeep.schedules.ticks import Tick
 from streamkeep.security import Password, Tls, Token
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl, Quota
@@ -79,7 +82,10 @@ __all__ = [
     "RecordMetadata",
     "Reject",
     "Retry",
+    "Schedule",
+    "ScheduleInfo",
     "StreamkeepError",
+    "Tick",
     "Tls",
     "Token",
     "TopicPartition",

@@ -146,6 +146,8 @@ class Admin(Handle):
     redrive_queue = _blocking(AsyncioAdmin.redrive_queue)
     discard_dead_letters = _blocking(AsyncioAdmin.discard_dead_letters)
     delete_queue = _blocking(AsyncioAdmin.delete_queue)
+    list_schedules = _blocking(AsyncioAdmin.list_schedules)
+    delete_schedule = _blocking(AsyncioAdmin.delete_schedule)
 
     # --- mirror links ---
 

@@ -20,6 +20,7 @@ from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import BaseJob, BaseJobs, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import RunOptions
+from streamkeep.schedules.schedule import Schedule
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
@@ -111,6 +112,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
+        schedules: Sequence[Schedule] = (),
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,

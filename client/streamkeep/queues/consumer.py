@@ -16,6 +16,7 @@ from streamkeep._program.stop_signals import StopCause
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.queues import describe_queue, is_empty, offsets_of
 from streamkeep.consumer.decoding import BatchDecoder
+from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.queues.handlers import HandlerPool, check_handler
 from streamkeep.queues.hooks import Around, Initializer
 from streamkeep.queues.idleness import QUIET_S, Idleness
@@ -24,7 +25,9 @@ from streamkeep.queues.jobs import Job, Jobs
 from streamkeep.queues.member import QueueMember
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions, check_number, whole_ms
+from streamkeep.queues.scheduler import Scheduler
 from streamkeep.queues.threads import Handler
+from streamkeep.schedules.schedule import Schedule
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import TopicPartition
@@ -71,6 +74,8 @@ class QueueConsumer(Generic[K, V]):
     tracebacks      whether a dead letter has its exception's traceback (default True).
     client_id       the name that operators see (default: the name of the program).
     interceptors    `JobInterceptor`s around each call of `run`'s handler, such as `otel.TracingWorker`.
+    schedules       the queue's periodic jobs; see `Schedule`. The worker stores them at its start, and
+                    takes part in enqueueing their ticks until it stops.
 
     The other arguments are those of `Consumer`. A job that the serializers cannot decode goes to the
     dead-letter topic.
@@ -97,6 +102,7 @@ class QueueConsumer(Generic[K, V]):
         tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
+        schedules: Sequence[Schedule] = (),
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,
@@ -111,6 +117,11 @@ class QueueConsumer(Generic[K, V]):
         self._client = client_for(bootstrap, tls, credentials, client_id=client_id, **seams)
         self._topic, self._serializers = topic, (key_serializer, value_serializer)
         self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
+        self._scheduler = (
+            Scheduler(self._member, topic, schedules, RecordEncoder(*self._serializers))
+            if schedules
+            else None
+        )
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._has_run, self._stop_cause, self._idleness = False, StopCause(), Idleness()
@@ -141,6 +152,8 @@ class QueueConsumer(Generic[K, V]):
             self._client.loop.check()
             if not self._is_started:
                 await self._member.join()
+                if self._scheduler is not None:
+                    await self._member.unless_stopped(self._scheduler.start())
                 self._is_started = True
 
     async def run(
@@ -303,6 +316,8 @@ class QueueConsumer(Generic[K, V]):
             async with self._running, self._starting:
                 await self._member.leave(error, FLUSH_S)
         finally:
+            if self._scheduler is not None:
+                await self._scheduler.close()
             if self._owns_client:
                 await self._client.close()
 

@@ -10,6 +10,7 @@ from typing import Generic, NamedTuple
 
 from streamkeep.consumer.records import Headers
 from streamkeep.producer.job_ids import job_id
+from streamkeep.schedules.ticks import Tick, tick_of
 from streamkeep.serializers import K, V
 
 ID_HEADER = "error.id"
@@ -68,6 +69,10 @@ class JobCopy(Generic[K, V]):
     @property
     def headers(self) -> Headers:
         return without_nulls(self._raw.headers)
+
+    @property
+    def tick(self) -> Tick | None:
+        return tick_of(self.headers)
 
     def __repr__(self) -> str:
         where = f"{self.topic}-{self.partition} offset={self.offset}"

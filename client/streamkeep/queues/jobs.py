@@ -15,6 +15,7 @@ from streamkeep.queues.copies import JobCopy, RawJob, without_nulls
 from streamkeep.queues.options import whole_ms
 from streamkeep.queues.settlements import Settlements
 from streamkeep.queues.states import JobState, Status
+from streamkeep.schedules.ticks import Tick, tick_of
 from streamkeep.serializers import K, V
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import OffsetRanges
@@ -121,6 +122,11 @@ class BaseJob(Record[K, V]):
     def headers(self) -> Headers:
         """The (name, value) pairs in the order in which they were sent. A name may occur more than once."""
         return without_nulls(self._batch.headers_at(self.offset))
+
+    @property
+    def tick(self) -> Tick | None:
+        """The tick for which a `Schedule` has enqueued this job, or None for any other job."""
+        return tick_of(self.headers)
 
     @property
     def delivery_count(self) -> int:

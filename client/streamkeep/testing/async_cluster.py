@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.consumer.records import Record
 from streamkeep.queues.hooks import Around
 from streamkeep.queues.jobs import Job
+from streamkeep.schedules.schedule import Schedule
+from streamkeep.schedules.ticks import Tick
 from streamkeep.security import Tls
+from streamkeep.serializers import BYTES, Serializer
 from streamkeep.testing.background import Background
 from streamkeep.testing.controls import Controls
 from streamkeep.testing.jobs import WaitingJobs, run_jobs_on_loop
+from streamkeep.testing.ticks import fire_tick
 from streamkeep.topic_partition import TopicPartition
 
 WAIT_S = 10.0
@@ -141,6 +146,19 @@ class AsyncCluster:
     async def rebalance(self, group: str, *, timeout_s: float = WAIT_S) -> list[TopicPartition]:
         """Force a rebalance of a consumer group; see `Cluster.rebalance`."""
         return await self._running().answer(self._controls.rebalance, group, timeout_s=timeout_s)
+
+    async def fire_tick(
+        self,
+        topic: str,
+        schedule: Schedule,
+        *,
+        at: datetime | None = None,
+        key_serializer: Serializer[Any] = BYTES,
+        value_serializer: Serializer[Any] = BYTES,
+    ) -> Tick:
+        """Enqueue the job of one tick; see `Cluster.fire_tick`."""
+        self._running()
+        return await fire_tick(self._controls, topic, schedule, at, (key_serializer, value_serializer))
 
     async def run_jobs(
         self,

@@ -6,20 +6,26 @@ import asyncio
 import threading
 import warnings
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
 from streamkeep.admin.settings import SettingsArgument
+from streamkeep.blocking.portal import PORTAL
 from streamkeep.blocking.queue_consumer import Job
 from streamkeep.consumer.records import Record
 from streamkeep.queues.hooks import Around
+from streamkeep.schedules.schedule import Schedule
+from streamkeep.schedules.ticks import Tick
 from streamkeep.security import Tls
+from streamkeep.serializers import BYTES, Serializer
 from streamkeep.testing.async_cluster import WAIT_S, AsyncCluster
 from streamkeep.testing.background import THREAD_NAME, Background
 from streamkeep.testing.controls import Controls, Servers
 from streamkeep.testing.failures import require_gateway, require_registry, require_servers
 from streamkeep.testing.jobs import WaitingJobs, run_jobs
+from streamkeep.testing.ticks import fire_tick
 from streamkeep.topic_partition import TopicPartition
 
 
@@ -326,6 +332,22 @@ class Cluster:
         return self._running().call(self._controls.rebalance, group, timeout_s=timeout_s)
 
     # --- queues ---
+
+    def fire_tick(
+        self,
+        topic: str,
+        schedule: Schedule,
+        *,
+        at: datetime | None = None,
+        key_serializer: Serializer[Any] = BYTES,
+        value_serializer: Serializer[Any] = BYTES,
+    ) -> Tick:
+        """Enqueue the job that a worker with these serializers would for a tick at the time `at` (default:
+        now), and return that tick. `run_jobs` then runs it.
+        """
+        self._running()
+        serializers = key_serializer, value_serializer
+        return PORTAL.call(partial(fire_tick, self._controls, topic, schedule, at, serializers))
 
     def run_jobs(
         self,

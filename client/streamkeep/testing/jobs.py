@@ -53,7 +53,8 @@ class WaitingJobs:
     def __init__(
         self, controls: Controls, topic: str, queue: str, timeout_s: float, options: Mapping[str, Any]
     ) -> None:
-        self._options, self._timeout_s = options, timeout_s
+        self._options: Mapping[str, Any] = {**options, "schedules": ()}  # Only `fire_tick` enqueues ticks.
+        self._timeout_s = timeout_s
         self._client = Client(controls.bootstrap, tls=controls.tls)
         self._topic, self._queue = topic, queue
         self.job_type: type[AnyJob] = Job

@@ -1,0 +1,226 @@
+"""The part of a worker that declares its queue's periodic jobs, and enqueues their ticks.
+
+Each stored timetable is also a *timer*: a job of a second queue, which is due at the next tick. Timers only
+wake one worker. What is enqueued follows from the last timetable, so a repeated timer does no harm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from math import inf
+
+from streamkeep.admin.queues import describe_queue
+from streamkeep.consumer.decoding import BatchDecoder
+from streamkeep.producer.encoding import RecordEncoder
+from streamkeep.queues.jobs import AnyJob
+from streamkeep.queues.member import QueueMember
+from streamkeep.schedules.schedule import Declarations, Schedule, checked_schedules
+from streamkeep.schedules.store import CONFLICTS, Stored, TimetableStore
+from streamkeep.schedules.timetable import advance, differs, job_record, next_tick_ms
+from streamkeep.serializers import BYTES
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    InconsistentGroupProtocolError,
+    InvalidRequestError,
+    StreamkeepError,
+)
+from streamkeep_common.queues import queue_definition
+from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_proto.v1.schedules_pb2 import StoredSchedule
+
+CHECK_S = 30.0
+"""How often a worker reads the timetable without a timer, in case that was lost, as in a reset."""
+CHANGE_CHECK_S = 2.0
+"""How often it does so while its change waits for the workers of another version to stop."""
+OVERDUE_MS = 15_000
+"""A worker without a timer enqueues a tick that is this late."""
+MAX_BACKOFF_S = 10.0
+WARNING_INTERVAL_S = 60.0
+CLOSE_S = 2.0
+MAX_TIMERS = 1_000
+_MISCONFIGURATIONS = (AuthorizationFailedError, InconsistentGroupProtocolError, InvalidRequestError)
+
+_logger = get_logger(__name__)
+
+
+class Scheduler:
+    """Carries the schedules of `worker`'s queue, together with all other workers that declare any."""
+
+    def __init__(
+        self, worker: QueueMember, topic: str, schedules: Sequence[Schedule], encoder: RecordEncoder
+    ) -> None:
+        self._worker, self._client, self._topic = worker, worker.client, topic
+        self._schedules, self._encoder = checked_schedules(schedules), encoder
+        self._store = TimetableStore(worker.client, worker.queue)
+        name = self._store.name
+        self._definition = queue_definition(name, name, order=None, delay_ms=None, dead_letters=None)
+        self._declared = Declarations((), topic, encoder)
+        self._has_declared = False
+        self._waiting: list[str] = []
+        """The schedules that running workers of another version have declared differently."""
+        self._timers: QueueMember | None = None
+        self._running: asyncio.Task[None] | None = None
+        self._warned_s = -inf
+
+    async def start(self) -> None:
+        """Declare the schedules and enqueue their due ticks, and then go on in the background.
+
+        Raises if the worker is misconfigured. An outage only delays the return by the request timeout.
+        """
+        await self._encoder.prepare()
+        self._declared = Declarations(self._schedules, self._topic, self._encoder)
+        try:
+            async with asyncio.timeout(self._client.request_timeout_s):
+                await self._step_with_retries(fatal=_MISCONFIGURATIONS)
+        except TimeoutError:
+            message = "the schedules of queue '%s' could not be declared yet; the worker keeps trying"
+            _logger.warning(message, self._worker.queue)
+        except AuthorizationFailedError as error:
+            name = self._store.name
+            raise AuthorizationFailedError(
+                f"this worker cannot carry the schedules of queue '{self._worker.queue}': {error.message}",
+                advice=f"It needs `write` on topic '{self._topic}', and: streamctl acl add PRINCIPAL "
+                f"--role worker --prefix --topic {name} --group {name} --transactional-id {name}",
+            ) from None
+        self._running = start_task(self._run())
+
+    async def close(self) -> None:
+        """Call this after the worker has stopped. A transaction that is under way has CLOSE_S to end."""
+        if self._running is not None:
+            await asyncio.wait([self._running], timeout=CLOSE_S)
+            await cancel_and_wait(self._running)
+        await self._leave()
+
+    async def _run(self) -> None:
+        while not self._worker.stopped.is_set():
+            await self._step_with_retries(fatal=())
+        await self._leave()
+
+    async def _step_with_retries(self, fatal: tuple[type[Exception], ...]) -> None:
+        backoff_s = 0.2
+        while not self._worker.stopped.is_set():
+            try:
+                await self._step()
+                return
+            except fatal:
+                raise
+            except Exception as error:  # The worker's other jobs must go on whatever has failed here.
+                if backoff_s == MAX_BACKOFF_S or not isinstance(error, CONFLICTS):
+                    self._warn(error)
+            pause_s = backoff_s * (1 + self._client.rng.random()) / 2
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._worker.stopped.wait(), pause_s)
+            backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
+
+    async def _step(self) -> None:
+        """Wait for a timer or the next check, and update the timetable if that is needed."""
+        member, timers = await self._join(), list[AnyJob]()
+
+        async def take() -> None:
+            timers.extend(await member.take(MAX_TIMERS, CHANGE_CHECK_S if self._waiting else CHECK_S))
+
+        try:
+            if self._has_declared:
+                await self._worker.unless_stopped(take())
+            if self._worker.stopped.is_set():
+                return
+            if timers or not self._has_declared or await self._needs_update():
+                await self._update(timers)
+            for each in timers:
+                member.apply(each, "acknowledged")
+        except Exception:
+            member.ask_for(0)  # The timers go to workers that may not have this problem.
+            raise
+        finally:
+            for each in timers:
+                member.release(each)
+
+    async def _join(self) -> QueueMember:
+        if self._timers is not None and self._timers.failure is None:
+            return self._timers
+        await self._leave()
+        await self._store.create()
+        await self._store.read()  # No queue is created on a topic that holds something else.
+        options = replace(
+            self._worker.options, max_failures=None, max_losses=None, client_id=self._declared.version
+        )
+        self._timers = QueueMember(
+            self._client, self._store.name, self._definition, options, BatchDecoder(BYTES, BYTES)
+        )
+        try:
+            await self._timers.join()
+        except BaseException:
+            await self._leave()
+            raise
+        return self._timers
+
+    async def _leave(self) -> None:
+        member, self._timers = self._timers, None
+        if member is not None:
+            await member.leave(None, CLOSE_S)
+
+    async def _needs_update(self) -> bool:
+        stored = await self._store.read()
+        is_overdue = (next_tick_ms(stored.table) or inf) + OVERDUE_MS < self._client.clock.now_ms()
+        return is_overdue or bool(await self._changes(stored))
+
+    async def _update(self, timers: Sequence[AnyJob]) -> None:
+        """Enqueue the due ticks, and store this worker's declarations, in one transaction."""
+        async with self._store.writer() as writer:
+            table, offset = stored = await self._store.read()
+            changes, now_ms, jobs = await self._changes(stored), self._client.clock.now_ms(), []
+            for name in sorted({*table.schedules, *changes}):
+                ticks = advance(table, name, changes.get(name), now_ms)
+                jobs += [job_record(self._topic, table.schedules[name].job, each) for each in ticks]
+                if ticks:
+                    await asyncio.sleep(0)
+            # The last timer needs a successor even if no tick is due, as when that is years ahead.
+            if jobs or changes or (table.schedules and any(each.offset == offset for each in timers)):
+                await self._store.write(writer, table, now_ms, jobs)
+        if changes:
+            _logger.info("queue '%s' now has this worker's schedules %s", self._worker.queue, sorted(changes))
+        if not self._has_declared and (others := sorted({*table.schedules} - {*self._declared.schedules})):
+            _logger.warning(
+                "queue '%s' also has the schedules %s, which this worker does not declare; they keep ticking "
+                "until you run `streamctl schedule delete`",
+                self._worker.queue,
+                others,
+            )
+        self._has_declared = True
+
+    async def _changes(self, stored: Stored) -> dict[str, StoredSchedule]:
+        """Return the declarations that this worker may store now.
+
+        It replaces no schedule while the version that stored it runs, so two versions never take turns. It
+        adds schedules only at its start or to a new topic, so it does not undo a deletion.
+        """
+        declared, found, version = self._declared.schedules, stored.table.schedules, self._declared.version
+        names = {name for name in declared if name in found and found[name].declared_by != version}
+        members = (await describe_queue(self._client, self._store.name)).members if names else ()
+        held = {name for name in names if any(each.client_id == found[name].declared_by for each in members)}
+        waiting = sorted(name for name in held if differs(found[name], declared[name]))
+        if waiting and waiting != self._waiting:
+            _logger.warning(
+                "other workers of queue '%s' declare the schedules %s differently, so this worker's version "
+                "takes effect only when they have stopped",
+                self._worker.queue,
+                waiting,
+            )
+        self._waiting = waiting
+        if not self._has_declared or stored.offset is None:
+            names |= {*declared} - {*found}
+        return {name: declared[name] for name in names - held}
+
+    def _warn(self, error: Exception) -> None:
+        if (now_s := self._client.clock.monotonic()) >= self._warned_s + WARNING_INTERVAL_S:
+            self._warned_s = now_s
+            _logger.warning(
+                "this worker cannot enqueue the periodic jobs of queue '%s', and will retry: %s",
+                self._worker.queue,
+                error,
+                exc_info=None if isinstance(error, StreamkeepError) else error,
+            )

@@ -1,0 +1,78 @@
+"""Decides which ticks are due, and when a declaration takes effect. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import blake2b
+from itertools import islice
+
+from streamkeep._topics.task_calls import Call
+from streamkeep.producer.record import ProducerRecord
+from streamkeep.schedules.ticks import Tick, ms_of, tick_headers, time_of
+from streamkeep.schedules.timing import ticks_after
+from streamkeep_proto.v1.schedules_pb2 import ScheduledJob, StoredSchedule, Timetable
+
+MAX_JOBS = 100
+"""The most jobs that one transaction sends for a schedule. The next one continues immediately."""
+MAX_MERGED = 50_000
+"""The most ticks of a cron expression that one job stands for, since counting them blocks the event loop."""
+
+
+def next_tick_ms(table: Timetable) -> int | None:
+    return min((each.next_tick_ms for each in table.schedules.values()), default=None)
+
+
+def differs(stored: StoredSchedule, declared: StoredSchedule) -> bool:
+    return (stored.timing, stored.job) != (declared.timing, declared.job)
+
+
+def advance(table: Timetable, name: str, declared: StoredSchedule | None, now_ms: int) -> list[Tick]:
+    """Move a schedule past its due ticks, and return one `Tick` for each job that must be sent.
+
+    `declared` adds or replaces the schedule. Its timing applies from now on, once the ticks that are due
+    under the stored timing have been taken.
+    """
+    is_new = name not in table.schedules
+    stored = table.schedules[name]
+    if declared is not None:
+        stored.job.CopyFrom(declared.job)
+    ticks = [] if is_new else list(islice(_take_due(name, stored, now_ms), MAX_JOBS))
+    table.latest_tick_ms = max(table.latest_tick_ms, stored.last_tick_ms)
+    if declared is not None and (is_new or stored.next_tick_ms > now_ms):
+        stored.declared_by = declared.declared_by
+        if stored.timing != declared.timing:
+            stored.timing.CopyFrom(declared.timing)
+            # This worker's clock may be behind that of the one that enqueued the latest tick.
+            stored.next_tick_ms = next(ticks_after(stored.timing, max(now_ms, table.latest_tick_ms)))
+    return ticks
+
+
+def _take_due(name: str, stored: StoredSchedule, now_ms: int) -> Iterator[Tick]:
+    while (first_ms := stored.next_tick_ms) <= now_ms:
+        last_ms, count = (first_ms, 1) if stored.job.is_for_each_tick else _merged(stored, now_ms)
+        stored.last_tick_ms, stored.next_tick_ms = last_ms, next(ticks_after(stored.timing, last_ms))
+        yield Tick(name, time_of(last_ms), time_of(first_ms), count)
+        if not stored.job.is_for_each_tick:
+            return
+
+
+def _merged(stored: StoredSchedule, now_ms: int) -> tuple[int, int]:
+    """Return the last of a schedule's due ticks, and their number."""
+    last_ms, count = stored.next_tick_ms, 1
+    if (every_ms := stored.timing.every_ms) > 0:
+        further = (now_ms - last_ms) // every_ms
+        return last_ms + further * every_ms, count + further
+    for time_ms in ticks_after(stored.timing, last_ms):
+        if time_ms > now_ms or count == MAX_MERGED:
+            break
+        last_ms, count = time_ms, count + 1
+    return last_ms, count
+
+
+def job_record(topic: str, job: ScheduledJob, tick: Tick) -> ProducerRecord[bytes, bytes]:
+    """Return the record that is enqueued for a tick."""
+    value = job.value if job.HasField("value") else None
+    if job.is_task_call:
+        identity = f"{topic} {tick.schedule} {ms_of(tick.time)}".encode()
+        value = Call.decode(job.value)._replace(id=blake2b(identity, digest_size=16).hexdigest()).encode()
+    return ProducerRecord(topic, value, job.key if job.HasField("key") else None, tuple(tick_headers(tick)))
