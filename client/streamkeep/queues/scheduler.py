@@ -128,7 +128,7 @@ class Scheduler:
                 await self._worker.unless_stopped(take())
             if self._worker.stopped.is_set():
                 return
-            if timers or not self._has_declared or await self._needs_update():
+            if not self._has_declared or await self._needs_update(timers):
                 await self._update(timers)
             for each in timers:
                 member.apply(each, "acknowledged")
@@ -163,15 +163,18 @@ class Scheduler:
         if member is not None:
             await member.leave(None, CLOSE_S)
 
-    async def _needs_update(self) -> bool:
+    async def _needs_update(self, timers: Sequence[AnyJob]) -> bool:
+        """Only the last timetable's timer counts, since the holders of two would keep fencing each other."""
         stored = await self._store.read()
+        if any(each.offset >= (stored.offset or 0) for each in timers):
+            return True
         is_overdue = (next_tick_ms(stored.table) or inf) + OVERDUE_MS < self._client.clock.now_ms()
         return is_overdue or bool(await self._changes(stored))
 
     async def _update(self, timers: Sequence[AnyJob]) -> None:
         """Enqueue the due ticks, and store this worker's declarations, in one transaction."""
-        async with self._store.writer() as writer:
-            table, offset = stored = await self._store.read()
+        async with self._store.writer() as (writer, stored):
+            table, offset = stored
             changes, now_ms, jobs = await self._changes(stored), self._client.clock.now_ms(), []
             for name in sorted({*table.schedules, *changes}):
                 ticks = advance(table, name, changes.get(name), now_ms)

@@ -61,8 +61,7 @@ async def delete_schedule(client: Client, queue: str, name: str) -> None:
     store, deadline_s = TimetableStore(client, queue), client.clock.monotonic() + client.request_timeout_s
     while True:
         try:
-            async with store.writer() as writer:
-                table, _ = await store.read()
+            async with store.writer() as (writer, (table, _)):
                 if name in table.schedules:
                     del table.schedules[name]
                     await store.write(writer, table, client.clock.now_ms(), ())

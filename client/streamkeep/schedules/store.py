@@ -14,19 +14,15 @@ from streamkeep._topics.compacted import Loader
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.queues import offsets_of
 from streamkeep.consumer.records import ConsumedBatch, Record
-from streamkeep.producer.accumulator import PartitionQueue
-from streamkeep.producer.batch import Batch
+from streamkeep.offsets import Isolation
 from streamkeep.producer.due import with_due
 from streamkeep.producer.producer import Producer
 from streamkeep.producer.record import ProducerRecord
-from streamkeep.producer.sender import Sender
-from streamkeep.producer.transactions.sender import TransactionalSender
 from streamkeep.schedules.timetable import next_tick_ms
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     InvalidRequestError,
     ProducerFencedError,
-    StreamkeepError,
     TimedOutError,
     TopicExistsError,
     TransactionAbortedError,
@@ -61,18 +57,6 @@ class Stored(NamedTuple):
     offset: int | None
 
 
-class _QuietSender(TransactionalSender):
-    def _fail(self, _queue: PartitionQueue, batches: list[Batch], error: StreamkeepError) -> None:
-        self._settle_failed(batches, error)
-
-
-class _Writer(Producer[bytes, bytes]):
-    """Does not log failed deliveries, because `write` raises their errors, and being fenced is routine."""
-
-    def _make_sender(self) -> Sender:
-        return _QuietSender(self._client, self._options, self._pool)
-
-
 class TimetableStore:
     """The timetable of one queue. `name` is that of its topic, its timers' queue and its transactional id."""
 
@@ -92,11 +76,14 @@ class TimetableStore:
             if settings["cleanup_policy"].value != "compact":
                 raise self._unusable("does not have cleanup_policy=compact")
 
-    async def read(self) -> Stored:
-        """Raises UnknownTopicError, or InvalidRequestError if the topic holds something else."""
+    async def read(self, *, wait: bool = False) -> Stored:
+        """Return the last committed timetable. With `wait`, an open transaction must end first.
+
+        Raises UnknownTopicError, or InvalidRequestError if the topic holds something else.
+        """
         try:
             async with asyncio.timeout(self._client.request_timeout_s):
-                record = await self._last_record()
+                record = await self._last_record("read_uncommitted" if wait else "read_committed")
         except TimeoutError:
             raise TimedOutError(f"reading the schedules in topic '{self.name}' timed out") from None
         if record is None:
@@ -109,7 +96,7 @@ class TimetableStore:
                 return Stored(table, record.offset)
         raise self._unusable(f"has a record of another kind at offset {record.offset}")
 
-    async def _last_record(self) -> Record | None:
+    async def _last_record(self, end_isolation: Isolation) -> Record | None:
         """Read ever longer tails, because the log may end with aborted records or skipped offsets."""
         partition, last, length = TopicPartition(self.name, 0), None, 2
 
@@ -118,7 +105,7 @@ class TimetableStore:
             *_, last = last, *batch.records()
 
         (first,) = await offsets_of(self._client, [partition], "earliest")
-        (end,) = await offsets_of(self._client, [partition], "latest", "read_uncommitted")
+        (end,) = await offsets_of(self._client, [partition], "latest", end_isolation)
         start = end.offset
         while last is None and start > first.offset:
             start, length = max(first.offset, end.offset - length), length * 8
@@ -128,16 +115,17 @@ class TimetableStore:
         return last
 
     @asynccontextmanager
-    async def writer(self) -> AsyncIterator[Producer]:
-        """Fence all earlier writers. What is read afterwards stays valid until this one is fenced in turn."""
-        async with _Writer(
+    async def writer(self) -> AsyncIterator[tuple[Producer, Stored]]:
+        """Fence all earlier writers, and read the timetable, which is valid until this one is fenced too."""
+        async with Producer(
             self._client,
             transactional_id=self.name,
             transaction_timeout_ms=TRANSACTION_TIMEOUT_MS,
             delivery_timeout_ms=TRANSACTION_TIMEOUT_MS,
             compression="zstd",
         ) as producer:
-            yield producer
+            producer._running().logs_failures = False  # Being fenced is routine.
+            yield producer, await self.read(wait=True)
 
     async def write(
         self, writer: Producer, table: Timetable, now_ms: int, jobs: Iterable[ProducerRecord[bytes, bytes]]

@@ -90,8 +90,7 @@ def test_a_worker_that_stalls_after_reading_the_timetable_cannot_enqueue_the_sam
     async def story(world):
         await declare(world, every(5))
         store = TimetableStore(world.client, "q")
-        async with store.writer() as stalled:
-            table, _ = await store.read()
+        async with store.writer() as (stalled, (table, _)):
             await asyncio.sleep(5)
             await declare(world, every(5))
             with pytest.raises(CONFLICTS):
@@ -251,5 +250,22 @@ def test_ticks_go_on_without_coordinators():
                 each.cut_power()
             await world.until(lambda: len(jobs) == 5)
         assert {each.tick.count for each in jobs} == {1}
+
+    on_cluster(story)
+
+
+def test_outdated_timers_do_not_make_workers_fence_each_other(monkeypatch):
+    async def story(world):
+        jobs, writers, store = [], [], TimetableStore(world.client, "q")
+        for name in "abc":
+            world.spawn_worker(name, into(jobs), schedules=[every(10)])
+        await world.until(lambda: len(jobs) == 2)
+        for _ in range(3):
+            async with store.writer() as (writer, (table, _)):
+                await store.write(writer, table, world.client.clock.now_ms(), ())
+        original = TimetableStore.writer
+        monkeypatch.setattr(TimetableStore, "writer", lambda self: writers.append(self) or original(self))
+        await world.until(lambda: len(jobs) == 3)
+        assert len(writers) == 1
 
     on_cluster(story)
