@@ -26,9 +26,9 @@ since 1970, a datetime or ISO 8601 text, in UTC unless it has a zone. A `Format`
 
 PARTS = {
     "Applications": "App Metrics",
-    "Streams and tables": "Stream Record Table Process View",
+    "Streams and tables": "Stream Record Table Groups Process View",
     "Windowing": "Windows WindowResults WindowTable Window tumbling hopping daily sliding session",
-    "Aggregates": "count total mean least most first last collect",
+    "Aggregates": "count count_distinct total mean percentile least most first last collect",
     "Testing": "Driver",
     "Errors": "TopologyError ProcessingError StateError NotReadyError NotOwnerError",
 }

@@ -15,10 +15,22 @@ if importlib.util.find_spec("msgspec") is None:
 
     raise ModuleNotFoundError(f"streamkeep.streams needs: {install_command('streams')}", name="msgspec")
 
-from streamkeep.streams.aggregates import Aggregate, collect, count, first, last, least, mean, most, total
+from streamkeep.streams.aggregates import (
+    Aggregate,
+    collect,
+    count,
+    count_distinct,
+    first,
+    last,
+    least,
+    mean,
+    most,
+    percentile,
+    total,
+)
 from streamkeep.streams.app import App
 from streamkeep.streams.driver import Driver
-from streamkeep.streams.dsl import Stream, Table, WindowResults, Windows, WindowTable
+from streamkeep.streams.dsl import Groups, Stream, Table, WindowResults, Windows, WindowTable
 from streamkeep.streams.engine.stateless import Record
 from streamkeep.streams.errors import NotOwnerError, NotReadyError, ProcessingError, StateError, TopologyError
 from streamkeep.streams.metrics import Metrics
@@ -30,6 +42,7 @@ __all__ = [
     "Aggregate",
     "App",
     "Driver",
+    "Groups",
     "Metrics",
     "NotOwnerError",
     "NotReadyError",
@@ -48,6 +61,7 @@ __all__ = [
     "Windows",
     "collect",
     "count",
+    "count_distinct",
     "daily",
     "first",
     "hopping",
@@ -55,6 +69,7 @@ __all__ = [
     "least",
     "mean",
     "most",
+    "percentile",
     "session",
     "sliding",
     "total",

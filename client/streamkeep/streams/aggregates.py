@@ -1,5 +1,4 @@
-"""The aggregate functions that `Stream.agg` and `Windows.agg` take. All of them ignore None and NaN, as SQL
-and pandas do.
+"""The aggregate functions that `agg` takes. All of them ignore None and NaN, as SQL and pandas do.
 
 JSON has no infinity, so an infinite value that would become part of a result counts as a processing error.
 The application's `errors` option decides what happens to the record that has it.
@@ -7,11 +6,16 @@ The application's `errors` option decides what happens to the record that has it
 
 from __future__ import annotations
 
+import importlib.util
 import operator
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from types import GenericAlias
 from typing import Any, Generic, TypeVar
+
+from streamkeep._program.user_values import whole_number
+from streamkeep.streams import distinct
+from streamkeep_local.extras import install_command
 
 V = TypeVar("V")
 V_contra = TypeVar("V_contra", contravariant=True)
@@ -37,12 +41,34 @@ class Aggregate(Generic[V_contra]):
     state_type: Callable[[Any], Any]
     """A function that returns the type of the aggregate's state, given the type of the aggregated values."""
     input_type: Any = None
+    limit: int = 0
+    """The most distinct values that the state keeps, if it keeps any."""
 
 
 def count(of: Callable[[V], object] | None = None) -> Aggregate[V]:
     """Count the records, or only those for which `of` returns a value other than None or NaN."""
     of = of or (lambda _: True)
     return Aggregate("count", of, lambda inputs, _: len(inputs), operator.add, _or_zero, lambda _: int)
+
+
+def count_distinct(of: Callable[[V], object] | None = None, *, limit: int = 100_000) -> Aggregate[V]:
+    """Count the distinct values exactly.
+
+    In a stream or a window, each value adds 16 bytes to its key's state. Once a key has more than `limit`
+    values, its result is None, with a warning. The limits of one `agg` can add up to 300,000. The groups of a
+    table have no limit.
+    """
+    if whole_number(limit) is None or not 1 <= limit <= distinct.MAX_DISTINCT:
+        raise ValueError(f"limit must be a whole number from 1 to {distinct.MAX_DISTINCT}, not {limit!r}")
+    return Aggregate(
+        "count_distinct",
+        of,
+        lambda inputs, _: distinct.set_of(inputs, limit),
+        lambda one, other: distinct.union(one, other, limit),
+        distinct.size_of,
+        lambda _: bytes,
+        limit=limit,
+    )
 
 
 def total(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
@@ -62,6 +88,31 @@ def mean(of: Callable[[V], float | None] | None = None) -> Aggregate[V]:
         lambda one, other: (one[0] + other[0], one[1] + other[1]),
         lambda state: state and state[0] / state[1],
         lambda _: tuple[float, int],
+    )
+
+
+def percentile(percent: float, of: Callable[[V], Any] | None = None) -> Aggregate[V]:
+    """Estimate the least value that `percent` of the values do not exceed, like SQL's `percentile_disc`.
+    `percent` is from 1 to 100, so the median is `percentile(50, ...)`.
+
+    The result is a float within 1 % of that value, or None if no record has a value. It comes from a
+    DDSketch, so it does not depend on the order of the records.
+    """
+    if isinstance(percent, bool) or not isinstance(percent, int | float) or not 1 <= percent <= 100:
+        raise ValueError(
+            f"the first argument of percentile must be from 1 to 100, such as 95 or 99.9, not {percent!r}"
+        )
+    if importlib.util.find_spec("ddsketch") is None:
+        raise ModuleNotFoundError(f"percentile needs: {install_command('streams')}", name="ddsketch")
+    from streamkeep.streams import sketches
+
+    return Aggregate(
+        "percentile",
+        of,
+        lambda inputs, _: sketches.bins_of(inputs),
+        sketches.merge_bins,
+        lambda state: state and sketches.estimate(state, percent),
+        lambda _: sketches.Bins,
     )
 
 

@@ -32,6 +32,7 @@ from streamkeep.streams.codecs import (
 from streamkeep.streams.engine import stateless
 from streamkeep.streams.engine.aggregation import AggregateTable, aggregate_codec
 from streamkeep.streams.engine.calls import CallPolicy
+from streamkeep.streams.engine.grouping.groups import Grouping
 from streamkeep.streams.engine.joins import (
     Fetch,
     GlobalLookup,
@@ -47,6 +48,7 @@ from streamkeep.streams.engine.ordering import InOrder
 from streamkeep.streams.engine.processes import ProcessConfig, ProcessOperator
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation, CountReducer, FoldReducer, Reducer
+from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.stateless import Record
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.tables import TableJoin
@@ -67,7 +69,8 @@ from streamkeep.streams.times import (
     instant_ms,
 )
 from streamkeep.streams.topology.foreign_keys import add_foreign_key_join
-from streamkeep.streams.topology.graph import Graph, check_same_keys
+from streamkeep.streams.topology.graph import Graph, check_same_keys, check_step_name
+from streamkeep.streams.topology.grouping import add_table_aggregate
 from streamkeep.streams.windows import Window, WindowSpec
 
 K = TypeVar("K")
@@ -275,6 +278,7 @@ class Stream(Generic[K, V]):
 
         `allowed_lateness` keeps a tumbling, hopping or daily window for that much longer, as in Flink. Late
         records then bring a corrected result, which replaces the earlier one and must not be added to it.
+        A later window of those kinds with the same keys counts only the latest, in `count` and `agg`.
         """
         if not isinstance(window, WindowSpec):
             raise TypeError(
@@ -490,6 +494,17 @@ class Table(Generic[K, V]):
         """Like `join`, but keep every key of this table, merging it with None if `other` has no row."""
         return self._join(other, Join("left_join", merge), on, value, name)
 
+    @overload
+    def group_by(self, function: Callable[[V], str | None]) -> Groups[str, V]: ...
+    @overload
+    def group_by(self, function: Callable[[V], L | None], *, key: Format[L]) -> Groups[L, V]: ...
+    def group_by(self, function: Callable[[V], Any], *, key: Any = str) -> Groups[Any, V]:
+        """Group the rows by the key that `function` returns, like SQL's GROUP BY. As in Kafka Streams, a row
+        for which it returns None is in no group.
+        """
+        _check_step(function, "group_by")
+        return Groups(self._graph, self._partitioned(), function, key_codec(key))
+
     def with_headers(self, function: Callable[[Record[K, V | None]], HeadersArgument]) -> Table[K, V]:
         """Like `Stream.with_headers`, for the table's updates. The value of a deletion is None."""
         _check_step(function, "with_headers")
@@ -539,6 +554,7 @@ class Table(Generic[K, V]):
         rows = (
             (key, self._read(lambda topic, key: stores[topic].get(key), key))
             for key in stores[self._stores[0]]
+            if not key.startswith(RESERVED)
         )
         return ((self._step.key.decode(key), value) for key, value in rows if value is not None)
 
@@ -596,6 +612,28 @@ class Table(Generic[K, V]):
                 advice="Use this table only in stream.join(table, ...), or remove everywhere=True.",
             )
         return self._step
+
+
+class Groups(Generic[K, V]):
+    """A table's rows, grouped by `Table.group_by`."""
+
+    def __init__(self, graph: Graph, table: Step, by: Callable[[V], K | None], key: Codec) -> None:
+        self._graph = graph
+        self._table = table
+        self._by = by
+        self._key = key
+
+    def agg(self, *, name: str = "", **aggregates: Aggregate[V]) -> Table[K, dict[str, Any]]:
+        """Return a table with a dict of aggregates over the present rows of each group. It takes `count`,
+        `count_distinct`, `total`, `mean`, `least` and `most`.
+
+        A row that changes, moves or is deleted updates its groups, and a group without rows is deleted. A row
+        that is sent again changes nothing.
+        """
+        check_step_name(name)
+        grouping = Grouping(name or f"{self._table.name}.group_by.agg", self._by, self._key, aggregates)
+        step = add_table_aggregate(self._graph, self._table, grouping)
+        return Table(self._graph, step, stored_in(step.topic, grouping.stored_result), (step.topic,))
 
 
 class Windows(Generic[K, V]):

@@ -124,11 +124,31 @@ public class Topologies {
         return switch (node.get("op").asText()) {
             case "filter" -> table.filter((key, value) -> value % 4 != 0);
             case "map" -> table.mapValues(value -> value + 1);
+            case "group_by" -> aggregate(
+                node.get("kind").asText(), table.groupBy((key, value) -> KeyValue.pair(foreignKey(value), value)));
             case "changes" -> table.toStream().filter((key, value) -> value != null);
             default -> node.path("on").asBoolean()
                 ? isLeft ? table.leftJoin(other, on, Topologies::mix) : table.join(other, on, Topologies::mix)
                 : isLeft ? table.leftJoin(other, Topologies::mix) : table.join(other, Topologies::mix);
         };
+    }
+
+    /** Keeps each group's values, because an extreme cannot be subtracted, and deletes a group that has none. */
+    Object aggregate(String kind, KGroupedTable<String, Long> groups) {
+        if (kind.equals("count")) {
+            return groups.count().filter((key, count) -> count > 0);
+        }
+        KTable<String, List<Long>> lists = groups.aggregate(
+            ArrayList::new,
+            (key, value, values) -> { var more = new ArrayList<>(values); more.add(value); return more; },
+            (key, value, values) -> { var fewer = new ArrayList<>(values); fewer.remove(value); return fewer; },
+            Materialized.with(Serdes.String(), Serdes.ListSerde(ArrayList.class, Serdes.Long())));
+        return lists.filter((key, values) -> !values.isEmpty()).mapValues(values -> switch (kind) {
+            case "least" -> Collections.min(values);
+            case "most" -> Collections.max(values);
+            case "total" -> values.stream().reduce(0L, Long::sum);
+            default -> values.stream().distinct().count();
+        });
     }
 
     Object join(JsonNode node, KStream<String, Long> stream) {

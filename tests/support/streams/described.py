@@ -10,11 +10,24 @@ import random
 from collections import Counter
 from dataclasses import dataclass, field
 
-from streamkeep.streams import App, Stream, Table, hopping, session, sliding, total
+from streamkeep.streams import (
+    App,
+    Stream,
+    Table,
+    count,
+    count_distinct,
+    hopping,
+    least,
+    most,
+    session,
+    sliding,
+    total,
+)
 
 KEYS = 5
 DISORDER_MS = 30
 LONG_MS = 100_000
+OF_GROUPS = {each.__name__: each for each in (count, count_distinct, least, most, total)}
 
 
 @dataclass
@@ -121,12 +134,18 @@ def _build(app, node, name, first=None, second=None):
         "count": lambda: first.count(name=name).map(amount, value=Amount),
         "sum": lambda: _summed(first, name).map(lambda row: amount(row["sum"]), value=Amount),
         "fold": lambda: first.fold(int, fold, name=name).map(amount, value=Amount),
+        "group_by": lambda: _grouped(first, node["kind"], name),
         "changes": lambda: first.changes().filter(lambda value: value is not None),
     }[op]()
 
 
 def _summed(grouped, name):
     return grouped.agg(name=name, sum=total(lambda value: value.number))
+
+
+def _grouped(table, kind, name):
+    groups = table.group_by(foreign_key).agg(name=name, it=OF_GROUPS[kind](lambda value: value.number))
+    return groups.map(lambda row: amount(row["it"]), value=Amount)
 
 
 def _window(stream, node, name):
@@ -176,7 +195,7 @@ class Generator:
         self._rng, self._like_kafka = random.Random(seed), like_kafka
         self._topics, self._tables = {}, []
         self._flows = [self._source()]
-        steps = [self._stateless, self._window, self._aggregate, self._join_tables] * 2
+        steps = [self._stateless, self._window, self._aggregate, self._join_tables, self._group_by] * 2
         steps += [self._merge, self._join_streams, self._look_up, self._change_table]
         for _ in range(self._rng.randint(3, 7)):
             self._rng.choice(steps)(self._rng.choice(self._flows[-2:]))
@@ -239,6 +258,9 @@ class Generator:
 
     def _change_table(self, _flow):
         self._tables.append(self._add(self._rng.choice(["filter", "map"]), self._table()))
+
+    def _group_by(self, _flow):
+        self._tables.append(self._add("group_by", self._table(), kind=self._rng.choice(list(OF_GROUPS))))
 
     def _join_tables(self, _flow):
         kind, on = self._rng.choice(["join", "left_join"]), self._rng.random() < 0.6

@@ -13,11 +13,14 @@ from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
-from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.reducers import MismatchError, Reducer, with_error_policy
 from streamkeep.streams.engine.state.expiry import Expiry
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
 
 _TIMESTAMPED = b"\x01"
 """The marker byte that starts a stored aggregate if it includes the time of its key's latest record.
@@ -50,6 +53,26 @@ def aggregate_codec(reducer: Reducer) -> Codec:
 
 def _split(data: bytes) -> tuple[int | None, bytes]:
     return split_timed_key(data[1:]) if data.startswith(_TIMESTAMPED) else (None, data)
+
+
+def report_passed_limits(operator: Operator, results: Iterable[tuple[Any, Any]]) -> None:
+    """Warn if a `count_distinct` has too many values for one of these keys and results."""
+    step = operator.step
+    for key, result in results:
+        for name, limit in step.config.reducer.limits.items():
+            if (
+                result
+                and result[name] is None
+                and operator.context.environment.may_warn(f"limit of {name}", step.name)
+            ):
+                _logger.warning(
+                    "aggregate '%s' of step '%s' is None for keys that have passed its limit of %d distinct "
+                    "values, such as %r. Increase limit=, or count by shorter windows or more keys.",
+                    name,
+                    step.name,
+                    limit,
+                    key,
+                )
 
 
 class AggregateTable(StatefulOperator):
@@ -101,6 +124,11 @@ class AggregateTable(StatefulOperator):
             self.store.put(key, None)
             deletions.append((self.step.key.decode(key), None, deadline))
         self.emit(columns_of(deletions))
+
+    def emit(self, batch: Columns) -> None:
+        if self.step.config.reducer.limits:
+            report_passed_limits(self, zip(batch.keys, batch.values, strict=True))
+        super().emit(batch)
 
     def holds_results(self) -> bool:
         return bool(self._expiry)

@@ -83,6 +83,10 @@ def _reset_advice(app: str) -> str:
     )
 
 
+def _record_keys(backend: Backend, offset: int) -> Iterable[bytes]:
+    return (key[offset:] for key in backend if not key.startswith(RESERVED))
+
+
 def _has_variants(step: Step) -> bool:
     return step.key.canonical is not None and step.key.type is not int
 
@@ -186,8 +190,8 @@ class Placement:
         if _has_variants(self._step):
             stored_keys = self._older_keys(backend, offset)
             backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
-            check_equal_keys_have_equal_bytes(self._step, self._context, (key[offset:] for key in backend))
-            warn_of_split_keys(self._step, self._context, (key[offset:] for key in backend))
+            check_equal_keys_have_equal_bytes(self._step, self._context, _record_keys(backend, offset))
+            warn_of_split_keys(self._step, self._context, _record_keys(backend, offset))
         if self._is_routed and not self._is_fatal:
             self.check_records(key[offset:] for key in backend)
         return backend

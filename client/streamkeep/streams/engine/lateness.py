@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.windows.corrections import recount_warning, recounted_windows
 from streamkeep.streams.windows import WindowSpec
 from streamkeep_common.client_log import get_logger
 
@@ -36,8 +38,21 @@ def report_partly_late(operator: Operator, window: WindowSpec | None, time: int)
         )
 
 
+def report_recounts(operator: Operator) -> None:
+    """Warn of the later steps that will add a window's correction to its earlier result."""
+    if operator.context.environment.may_warn("recounts", operator.step.name):
+        for step in _recounting_steps(operator):
+            _logger.warning("%s", recount_warning(step, operator.step))
+
+
+def _recounting_steps(operator: Operator) -> list[Step]:
+    # A sender that combines a window's records has that window's name.
+    steps, name = operator.context.environment.partitions, operator.step.name
+    return [step for step in steps if any(each.name == name for each in recounted_windows(step))]
+
+
 def _remedy(operator: Operator, window: WindowSpec | None) -> str:
-    if window is None or window.kind != "fixed":
+    if window is None or window.kind != "fixed" or _recounting_steps(operator):
         remedy = "Increase grace= to wait for them."
     else:
         remedy = f"{'Increase' if window.lateness_ms else 'Set'} allowed_lateness= to get corrected results."

@@ -15,6 +15,7 @@ from typing import Any, get_origin
 from streamkeep._program.user_functions import UNRUN, check_function, unrun_error
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import check_storable, json_codec
+from streamkeep.streams.distinct import MAX_DISTINCT
 from streamkeep.streams.engine.columns import Columns, picker
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.errors import ProcessingError
@@ -27,7 +28,7 @@ Fail = Callable[[Columns, int, Exception], None]
 
 _PLAIN = (int, float, str, bool, list, dict)
 
-_REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,)}
+_REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,), "count_distinct": ()}
 """The infinite input that each of `least` and `most` rejects, because it would become the result.
 
 The opposite infinity is allowed, because any finite value replaces it.
@@ -58,6 +59,10 @@ class Reducer(ABC):
     can_merge = True
     can_mismatch = False
     """Whether `merge` can raise MismatchError."""
+    empty_state: Any = None
+    """A state whose result is that of no records, if the reducer has one."""
+    limits: Mapping[str, int] = {}
+    """The limit of each `count_distinct`, by name."""
 
     @abstractmethod
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail, /) -> Any:
@@ -105,6 +110,7 @@ class Aggregation:
 class CountReducer(Reducer):
     action = "count"
     state_type = result_type = int
+    empty_state = 0
 
     def add(self, state: int | None, _batch: Columns, indexes: Sequence[int], _fail: Fail) -> int:
         return (state or 0) + len(indexes)
@@ -183,17 +189,20 @@ class AggReducer(Reducer):
     result_type = dict[str, Any]
 
     def __init__(self, aggregates: Mapping[str, Aggregate[Any]], value_type: Any) -> None:
-        if not aggregates or not all(isinstance(each, Aggregate) for each in aggregates.values()):
-            raise TypeError("agg takes one or more aggregates by name, such as agg(flights=count())")
+        check_aggregates(aggregates)
+        self.limits = {name: each.limit for name, each in aggregates.items() if each.limit}
+        if sum(self.limits.values()) > MAX_DISTINCT:
+            raise ValueError(
+                f"the limits of {', '.join(self.limits)} add up to more than the {MAX_DISTINCT} values that "
+                "a key's state can hold; pass a lower limit= to count_distinct"
+            )
+        self.empty_state = (None,) * len(aggregates)
         names = self.names = tuple(sorted(aggregates))
         self.kinds = {name: aggregates[name].kind for name in names}
         self.earlier_names: Sequence[tuple[str, ...]] = ()
         """The aggregates that stored states may have instead. It is set when the application is deployed."""
         self._aggregates = [aggregates[name] for name in names]
         self._results = [(name, each.result, names.index(name)) for name, each in aggregates.items()]
-        for name, each in aggregates.items():
-            if each.of is not None:
-                check_function(each.of, f"the aggregate '{name}'")
         inputs = [each.input_type or (Any if each.of else value_type) for each in self._aggregates]
         self._expected = [
             (position, _expected_classes(kind))
@@ -203,7 +212,7 @@ class AggReducer(Reducer):
         self.can_mismatch = bool(self._expected)
         types = (each.state_type(kind) for each, kind in zip(self._aggregates, inputs, strict=True))
         self.state_type = GenericAlias(tuple, tuple(each if each is Any else each | None for each in types))
-        self.traits = ("aggregates " + ", ".join(f"{name}={aggregates[name].kind}" for name in names),)
+        self.traits = (aggregates_trait(self.kinds),)
 
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail) -> Any:
         pick = picker(indexes)
@@ -269,6 +278,19 @@ class CheckedReducer(Reducer):
 
     def result(self, state: Any) -> Any:
         return self._reducer.result(state)
+
+
+def check_aggregates(aggregates: Mapping[str, Aggregate[Any]]) -> None:
+    """Raise TypeError unless these are valid arguments of `agg`."""
+    if not aggregates or not all(isinstance(each, Aggregate) for each in aggregates.values()):
+        raise TypeError("agg takes one or more aggregates by name, such as agg(flights=count())")
+    for name, each in aggregates.items():
+        if each.of is not None:
+            check_function(each.of, f"the aggregate '{name}'")
+
+
+def aggregates_trait(kinds: Mapping[str, str]) -> str:
+    return "aggregates " + ", ".join(f"{name}={kind}" for name, kind in kinds.items())
 
 
 def with_error_policy(reducer: Reducer, options: Options) -> Reducer:

@@ -31,6 +31,8 @@ class Role(Enum):
     TABLE_JOIN = auto()
     FOREIGN_KEY = auto()
     """One of the three stateful steps of a foreign-key join."""
+    GROUP = auto()
+    """One of the two stateful steps of a table's aggregate."""
     RETAIN = auto()
     """A step that stores window results so that they can be queried."""
     SEND = auto()
@@ -40,7 +42,7 @@ class Role(Enum):
 
 
 TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN, Role.RETAIN})
-TABLES = frozenset({Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN, Role.FOREIGN_KEY})
+TABLES = frozenset({Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN, Role.FOREIGN_KEY, Role.GROUP})
 STATEFUL = TIMED | TABLES
 QUERIED = frozenset({Role.TABLE, Role.AGGREGATE, Role.RETAIN, Role.FOREIGN_KEY})
 """The steps whose state queries read."""

@@ -22,6 +22,7 @@ from streamkeep.streams.engine.stateless import MapBatches, WithoutLeadIn
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
+from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.engine.windows.windowing import FixedWindows, Kept, WindowOperator
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.losses import Loss
@@ -326,4 +327,6 @@ def _connect(steps: Sequence[Step], context: Context) -> dict[Step, Operator]:
                     operators[source].outputs.append(
                         (WithoutLeadIn(operator) if is_off_path else operator, side)
                     )
+        if isinstance(operator, Rollup):
+            operator.follow(operators)
     return operators

@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 
 from streamkeep._program.code_digest import BYTECODE, code_digest
 from streamkeep.streams.engine.filling.filler import FillPlan
+from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.stateless import MapRows
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.json_types import is_model
@@ -20,12 +21,14 @@ from streamkeep.streams.topology.graph import Graph
 def plan_filling(graph: Graph, about: About) -> FillPlan:
     digests = {}
     for step in graph.steps:
-        if step.role in (Role.LOOKUP, Role.TABLE_JOIN, Role.FOREIGN_KEY):
+        if step.role in (Role.LOOKUP, Role.TABLE_JOIN, Role.FOREIGN_KEY) or step.operator is GroupRows:
             inputs = step.inputs[1:] if step.role is Role.LOOKUP else step.inputs
             tables = [it for each in inputs for it in each.upstream() if it.is_table]
             parts: list[object] = [about.added[it.topic] for it in (step, *tables) if it.topic in about.added]
             if about.internal[step.topic].has_computed_rows:
                 parts += [part for each in tables for part in _definition(each)]
+            if step.operator is GroupRows:
+                parts += [*step.config.definition, *_shape(step.config.key.type)]
             digests[step.topic] = code_digest([step.name, *parts])
     return FillPlan(
         about.added,

@@ -1,4 +1,4 @@
-"""Finds out when a foreign-key join has the rows that its tables had at the start.
+"""Finds out when a foreign-key join or a table's aggregate has the rows that its tables had at the start.
 
 Those rows pass through tasks of any process, so this follows the group's committed offsets from the tables'
 topics through each internal topic in turn.
@@ -12,6 +12,7 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.foreign_keys import Results
+from streamkeep.streams.engine.grouping.results import GroupResults
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.topic_partition import TopicPartition
@@ -20,9 +21,9 @@ from streamkeep_common.errors import StreamkeepError
 _POLL_S = 0.1
 
 
-def foreign_key_joins(layout: Layout) -> list[Step]:
-    """Return the steps that store the results of foreign-key joins."""
-    return [step for step in layout.graph.steps if step.operator is Results]
+def repartitioned_tables(layout: Layout) -> list[Step]:
+    """Return the steps that store the results of foreign-key joins and of tables' aggregates."""
+    return [step for step in layout.graph.steps if step.operator in (Results, GroupResults)]
 
 
 class JoinLoader:

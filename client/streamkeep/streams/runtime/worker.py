@@ -18,7 +18,7 @@ from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.errors import ProcessingError, TopologyError
 from streamkeep.streams.runtime.deletions import watch_inputs
-from streamkeep.streams.runtime.join_loading import JoinLoader, foreign_key_joins
+from streamkeep.streams.runtime.join_loading import JoinLoader, repartitioned_tables
 from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.loading import read_below
 from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
@@ -107,7 +107,7 @@ class Worker:
         await self.session.start()
         self._watching = start_task(watch_inputs(self.session.client, self.layout))
         loader = JoinLoader(self.session.client, self.session.member, self.layout, self._ends or {})
-        for join in foreign_key_joins(self.layout):
+        for join in repartitioned_tables(self.layout):
             self._loading_joins[join.topic] = start_task(loader.wait_for(join))
             self._readiness.loading_joins.add(join.topic)
 

@@ -286,11 +286,13 @@ def _obstacles_to_filling(stored: About, current: About, dropped: Container[str]
             if old.kind == "table join":
                 problems[old.step] = f"can only be filled together with '{new.step}'"
             elif tables:
-                problems[old.step] = f"would receive all rows again when the join '{new.step}' is filled"
+                problems[old.step] = f"would receive all rows again when '{new.step}' is filled"
     return problems
 
 
 def _internal_topic(step: Step, steps: list[Step]) -> InternalTopic:
+    if step.role is Role.GROUP:
+        return _group_topic(step, steps)
     reducer = step.config.reducer if isinstance(step.config, Aggregation) else None
     parts = [each for each in steps if each.role is Role.FOREIGN_KEY and each.config is step.config]
     later = [each for each in steps if parts and each.role in _ACCUMULATING and step in each.upstream()]
@@ -303,6 +305,20 @@ def _internal_topic(step: Step, steps: list[Step]) -> InternalTopic:
         aggregates=reducer.kinds if isinstance(reducer, AggReducer) else {},
         has_computed_rows=bool(_copies(step)) and any(each.role is not Role.TABLE for each in copied),
         dependents=[each.topic for each in parts + later if each is not step],
+    )
+
+
+def _group_topic(step: Step, steps: list[Step]) -> InternalTopic:
+    """Both changelogs of a table's aggregate have its name, so that they are reset and rolled back as one."""
+    table = next(each for each in step.upstream() if each.role in TABLES and each is not step)
+    return InternalTopic(
+        step.config.name,
+        _traits(step),
+        [table.topic],
+        [],
+        aggregates=step.config.kinds if step.is_table else {},
+        has_computed_rows=not step.is_table,
+        dependents=[each.topic for each in steps if each.role in _ACCUMULATING and step in each.upstream()],
     )
 
 

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.engine.windows.corrections import recount_warning, recounted_windows
 from streamkeep.streams.topology.about import About, InternalTopic, Reprocessing, kept_aggregates, misfit
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.reprocessing import (
@@ -30,9 +31,13 @@ def describe_changes(
 ) -> list[Change]:
     """`existing` are the topics that exist before the deployment."""
     if stored is None:
-        return [Change("it starts for the first time, and reads its inputs from the beginning")]
+        return [
+            Change("it starts for the first time, and reads its inputs from the beginning"),
+            *_recounts(layout),
+        ]
     changes = list(_topic_changes(stored, current))
     changes += _undone(stored, current)
+    changes += _recounts(layout)
     is_reset = stored.reprocessing is not None and stored.reprocessing.is_pending
     if is_reset:
         changes += _reprocessing(layout, current)
@@ -80,6 +85,20 @@ def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> I
                 "to drop those, delete the topic when you reset the join",
                 is_exact=False,
             )
+        groups = (each for each in sink.upstream() if each.role is Role.GROUP)
+        if sink.topic in existing and any(each.topic not in stored.internal for each in groups):
+            yield Change(
+                f"topic '{sink.topic}' keeps any earlier group that now has no rows; "
+                "to drop those, delete the topic when you reset the aggregate",
+                is_exact=False,
+            )
+
+
+def _recounts(layout: Layout) -> Iterator[Change]:
+    for step in layout.graph.steps:
+        for each in recounted_windows(step, layout.feeding):
+            if each.config.window.lateness_ms or each.config.window.emits_updates:
+                yield Change(recount_warning(step, each), is_exact=False)
 
 
 def _topic_changes(stored: About, current: About) -> Iterator[Change]:
@@ -112,7 +131,7 @@ def _new_step(step: Step) -> Iterator[Change]:
             yield Change(text)
         else:
             yield Change(f"{text}, so older records see their present values", is_exact=False)
-    elif step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY):
+    elif step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY, Role.GROUP):
         if step.is_table:
             yield Change(f"{name} is filled from the rows of its tables, and writes their results")
     elif step.role is not Role.ORDER:
@@ -124,6 +143,9 @@ def _new_step(step: Step) -> Iterator[Change]:
 
 def _additions(old: InternalTopic, new: InternalTopic) -> Iterator[Change]:
     for name in sorted(new.aggregates.keys() - set(kept_aggregates(old, new))):
+        if new.copies:
+            yield Change(f"aggregate '{name}' of step '{new.step}' is filled from the rows of its table")
+            continue
         yield Change(
             f"aggregate '{name}' of step '{new.step}' starts from now; the others keep their values",
             is_exact=False,

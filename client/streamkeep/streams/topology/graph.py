@@ -92,11 +92,7 @@ class Graph:
         """Add a stateful step, and return it. If `name` is empty, the name is derived from the step's inputs
         and its action.
         """
-        if not isinstance(name, str):
-            raise TypeError(
-                "name= is the step's name and must be a string; rename the aggregate if you meant to "
-                "call it 'name'"
-            )
+        check_step_name(name)
         left, *others = inputs
         for other in others:
             check_same_keys(left.name, left.key, other.name, other.key)
@@ -104,6 +100,14 @@ class Graph:
         is_table = role in TABLES
         return self.add(
             Step(role, action, name, inputs, left.key, value, operator, config, "", traits, is_table)
+        )
+
+
+def check_step_name(name: object) -> None:
+    if not isinstance(name, str):
+        raise TypeError(
+            "name= is the step's name and must be a string; rename the aggregate if you meant to call it "
+            "'name'"
         )
 
 

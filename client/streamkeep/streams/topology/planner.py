@@ -10,6 +10,8 @@ from streamkeep.streams.engine.ordering import InOrder, WaitForTable
 from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.engine.windows.corrections import rolled_up_window
+from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.options import internal_topic
 from streamkeep.streams.topology.graph import Graph
@@ -59,7 +61,9 @@ class _Planner:
         elif step.role in STATEFUL:
             names = [step.name] if len(inputs) == 1 else [f"{step.name}.left", f"{step.name}.right"]
             inputs = tuple(self._keyed(step, each, name) for each, name in zip(inputs, names, strict=True))
-        self._planned[step] = self.graph.add(replace(step, inputs=inputs, config=config))
+        source = rolled_up_window(step)
+        operator = Rollup if source is not None and source.config.window.lateness_ms else step.operator
+        self._planned[step] = self.graph.add(replace(step, inputs=inputs, config=config, operator=operator))
 
     def _keyed(self, step: Step, source: Step, name: str) -> Step:
         """Return the step from which the stateful `step` should read `source`. That is `source` itself, or a
@@ -117,6 +121,12 @@ class _Planner:
                 f"step '{step.name}' joins a stream with the result of a foreign-key join; that table's "
                 "updates are not in time order",
                 advice="Join the stream with one table, then key_by the foreign key and join the other.",
+            )
+        if underlying_table(table).role is Role.GROUP:
+            raise TopologyError(
+                f"step '{step.name}' joins a stream with the aggregate of a table; that table's updates are "
+                "not in time order",
+                advice='Write it with to("totals"), and join app.table("totals") with latest=True.',
             )
         if not is_read and underlying_table(table).role is Role.TABLE_JOIN:
             raise TopologyError(

@@ -8,13 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
+from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, map_column
+from streamkeep.streams.engine.filling.groups import regroup
 from streamkeep.streams.engine.filling.replay import ReadTopic, replay
-from streamkeep.streams.engine.filling.rows import Copies, Rows, TableRows, operator_of
+from streamkeep.streams.engine.filling.rows import Copies, Rows, TableRows, operator_of, warn_of_failure
 from streamkeep.streams.engine.foreign_keys import ForeignKeys, Results, Subscriptions
+from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.inputs import Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.operator import StatefulOperator
@@ -78,6 +82,8 @@ class Filler:
                 case Subscriptions():
                     table = TableRows(step.inputs[0], self._operators)
                     self._send(table, self._differing(table, operator, operator.store.peek), operator)
+                case GroupRows():
+                    self._fill_groups(operator)
                 case Results():
                     self._fill_left_rows(operator)
         if joins := [step for step in self._operators if step.topic in self._plan.digests]:
@@ -109,6 +115,19 @@ class Filler:
         for batch, keys in replay(self._source_of(table), self._read, reports_errors=True):
             for key, data in zip(keys, table.raw_values(batch, 0) or (), strict=True):
                 table.store.put(key, data)
+
+    def _fill_groups(self, groups: GroupRows) -> None:
+        table = TableRows(groups.step.inputs[0], self._operators)
+        remaining = table.keys(groups)
+        while keys := list(islice(remaining, 1_000)):
+            for index, error in regroup(table, groups, keys, self._time).items():
+                key = keys[index]
+                if groups.step in self._new or isinstance(error, SchemaRegistryError):
+                    record = Columns([groups.step.key.decode(key)], [table.table.store.peek(key)], [0])
+                    groups.fail(record, 0, error)
+                else:
+                    self._unfinished.add(groups.step)
+                    warn_of_failure(groups, "keeps the earlier form of rows that now fail", key, error)
 
     # --- joins of a stream with a table ---
 

@@ -41,7 +41,7 @@ def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -
     return operator
 
 
-def _warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
+def warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
     if join.context.environment.may_warn(outcome, join.step.name):
         _logger.warning("step '%s' %s, such as that of key %r: %r", join.step.name, outcome, key, error)
 
@@ -73,7 +73,7 @@ class TableRows:
             self._warn_of_unknown(join)
             if self._is_joined or any(each.action != "filter" for each in self.derivations):
                 return rows
-        for key in self._keys(join):
+        for key in self.keys(join):
             copy, stored = copy_of(key), self.table.store.peek(key)
             try:
                 # A filter changes no row, so a new field shows without a call.
@@ -88,8 +88,16 @@ class TableRows:
                     join.fail(Columns([self.step.key.decode(key)], [stored], [0]), 0, error)
                 else:
                     self.has_stale_copies |= copy is not None
-                    _warn_of_failure(join, "keeps the earlier form of rows that now fail", key, error)
+                    warn_of_failure(join, "keeps the earlier form of rows that now fail", key, error)
         return rows
+
+    def value(self, key: bytes) -> Any:
+        """Return a row's decoded value, or None."""
+        stored = self.table.store.peek(key)
+        value = None if stored is None else self._value_of(stored)
+        for step in self.derivations:
+            value = step.config(value)
+        return value
 
     def version(self, join: StatefulOperator, key: bytes, data: bytes | None, rows: Rows) -> bytes | None:
         """Return the row for a record of the table's topic. `rows` is the result of `differing`."""
@@ -100,7 +108,7 @@ class TableRows:
         except SchemaRegistryError:
             raise
         except Exception as error:
-            _warn_of_failure(join, "lacks the earlier versions of rows that fail", key, error)
+            warn_of_failure(join, "lacks the earlier versions of rows that fail", key, error)
             return None
 
     @property
@@ -137,7 +145,7 @@ class TableRows:
         origin = Origin(changelog, [_NO_OFFSET] * len(keys), keys, values, self.step.value.decode)
         return Columns(list(map(self.step.key.decode, keys)), values, [time] * len(keys), origin=origin)
 
-    def _keys(self, join: StatefulOperator) -> Iterator[bytes]:
+    def keys(self, join: StatefulOperator) -> Iterator[bytes]:
         keys = self.table.store.all_keys()
         # A source table that was filled again lacks the rows that retention has deleted, but they still hold.
         if self.table.step.role is not Role.TABLE:

@@ -10,12 +10,14 @@ from typing import Any, NamedTuple
 from streamkeep.streams.aggregates import timed_type
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.added_aggregates import reducer_codec
+from streamkeep.streams.engine.aggregation import report_passed_limits
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.lateness import report_late, report_partly_late
+from streamkeep.streams.engine.lateness import report_late, report_partly_late, report_recounts
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
+from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -93,6 +95,11 @@ class WindowOperator(StatefulOperator, ABC):
         ]
         return headers if any(headers) else None
 
+    def emit(self, batch: Columns) -> None:
+        if self.step.config.reducer.limits:
+            report_passed_limits(self, zip(batch.keys, (each.value for each in batch.values), strict=True))
+        super().emit(batch)
+
     def emit_late(self, batch: Columns, indexes: Sequence[int]) -> None:
         """Pass late records to the program if it reads them, and otherwise report that they are lost."""
         if indexes and self.late is not None and self.late.outputs:
@@ -129,26 +136,48 @@ class FixedWindows(WindowOperator):
         self._changed: dict[int, dict[bytes, tuple[int, Any]]] = {}
 
     def resume(self) -> None:
+        parts = []
         for stored in self.store.backend:
-            start, key = split_timed_key(stored)
-            self._stored.setdefault(start, {})[key] = None
+            if stored.startswith(RESERVED):
+                parts.append(stored)
+            else:
+                start, key = split_timed_key(stored)
+                self._stored.setdefault(start, {})[key] = None
+        self.resume_parts(parts)
         for start in self._stored:
             self._schedule(start)
         self._expired = self.frontier.time - self.window.grace_ms
         if self.committed is not None and self.committed.has_state == bool(self._stored):
             self._expired = max(self.committed.expired, self.frontier.time - self.window.accepts_ms)
 
+    def resume_parts(self, stored_keys: list[bytes]) -> None:
+        """Delete what the step has stored as a `Rollup`, because its input no longer has corrections."""
+        for stored in stored_keys:
+            self.store.put(stored, None)
+
+    @property
+    def expired(self) -> int:
+        """Return the time up to which windows have been deleted."""
+        return self._expired
+
     def kept(self) -> Kept:
         return Kept(self._expired, any(self._stored.values()))
 
-    def receive(self, batch: Columns, _side: int) -> None:
-        batch, keys = self.encode_keys(batch)
+    def _assign(
+        self, batch: Columns, keys: Sequence[bytes]
+    ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
+        """Return the records' indexes by window start and key, and the indexes of the late records."""
         watermarks = self.watermarks(batch)
         if (floor := self._expired + self.window.accepts_ms) > self.frontier.time:  # The lateness has grown.
             watermarks = [max(each, floor) for each in watermarks]
         groups, late, partly_late = assign_windows(self.window, keys, batch.times, watermarks)
         if partly_late:
             report_partly_late(self, self.window, batch.times[partly_late[0]])
+        return groups, late
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, keys = self.encode_keys(batch)
+        groups, late = self._assign(batch, keys)
         add, fail, time_at = self.reducer.add, once_per_record(self.fail, set()), batch.times.__getitem__
         for (start, key), indexes in groups.items():
             newest, state = self._load(start, key)
@@ -239,13 +268,14 @@ class FixedWindows(WindowOperator):
             return entries[key]
         return self.store.get(timed_key(start, key)) if key in self._stored[start] else (0, None)
 
-    def _emit_updates(self, windows: Iterable[tuple[int, bytes]]) -> None:
+    def _emit_updates(self, windows: Iterable[tuple[int, bytes]], empty: Any = None) -> None:
+        """Emit running results or corrections. A window without state has one only if `empty` is given."""
         if self.window.emits_updates:
             entries = ((start, key, *self._changed[start][key]) for start, key in windows)
             results = [
-                (key, start, self.window.end_of(start), state, newest)
+                (key, start, self.window.end_of(start), empty if state is None else state, newest)
                 for start, key, newest, state in entries
-                if state is not None
+                if state is not None or empty is not None
             ]
             self.emit_results(results, final=False)
         elif self._closed:
@@ -253,10 +283,12 @@ class FixedWindows(WindowOperator):
                 (start, key, self.window.end_of(start)) for start, key in windows if self._is_closed(start)
             )
             corrections = [
-                (key, start, end, state, end - 1)
+                (key, start, end, empty if state is None else state, end - 1)
                 for start, key, end in ends
-                if (state := self._changed[start][key][1]) is not None
+                if (state := self._changed[start][key][1]) is not None or empty is not None
             ]
+            if corrections:
+                report_recounts(self)
             self.emit_results(corrections, final=True)
 
 

@@ -1,0 +1,152 @@
+"""The operator that turns a table's updates into changes of their groups."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import repeat
+from math import isfinite
+from typing import Any
+
+import msgspec
+
+from streamkeep._program.user_functions import UNRUN, unrun_error
+from streamkeep.datatypes.defaults import all_with_defaults
+from streamkeep.streams.codecs import codec_of
+from streamkeep.streams.engine.columns import Columns, map_column, picker
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.grouping.groups import GroupChange, Grouping
+from streamkeep.streams.engine.grouping.reversible import Count, Total
+from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
+from streamkeep.streams.engine.operator import StatefulOperator, unreadable_keys
+from streamkeep.streams.engine.step import Step
+from streamkeep_common.limits import KIB
+
+MAX_CONTRIBUTION_BYTES = 8 * KIB
+"""It keeps a page of values well within the size of a changelog record."""
+_SEPARATOR = b"\n"
+"""What follows a stored contribution's JSON and comma, before its group's key. Compact JSON never has it."""
+
+Errors = dict[int, Exception]
+_encode = msgspec.json.Encoder().encode
+
+
+class GroupRows(StatefulOperator):
+    """Stores each row's contribution, and emits one `GroupChange` for each changed group at a commit."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context, codec_of(bytes))
+        self._grouping: Grouping = step.config
+        self._changes: dict[bytes, GroupChange] = {}
+
+    def resume(self) -> None:
+        if self._grouping.key.serializer is not None:
+            groups = (data.partition(_SEPARATOR)[2] for _, data in self.store.backend.items())
+            self.placement.check_references(self._grouping.key, groups)
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, keys = self.encode_keys(batch)
+        contributions, errors = self.contributions(batch.values)
+        for index in sorted(errors):
+            self.fail(batch, index, errors[index])
+        self.replace(keys, contributions, batch.times)
+
+    def contributions(self, rows: Sequence[Any]) -> tuple[list[bytes | None], Errors]:
+        """Return the rows' contributions in their stored form, and the errors by index. A row has none if it
+        is deleted, has no group, or fails.
+        """
+        present = [index for index, row in enumerate(rows) if row is not None]
+        groups, failures = map_column(self._grouping.by, picker(present)(rows))
+        errors = {present[index]: error for index, error in failures.items()}
+        grouped = [index for index, group in zip(present, groups, strict=True) if group is not None]
+        keys, key_errors = self._group_keys([group for group in groups if group is not None])
+        values, value_errors = self._values(picker(grouped)(rows))
+        errors |= {grouped[index]: error for index, error in (value_errors | key_errors).items()}
+        found: list[bytes | None] = [None] * len(rows)
+        for index, data, key in zip(grouped, values, keys, strict=True):
+            if index not in errors:
+                found[index] = data + b"," + _SEPARATOR + key
+        return found, errors
+
+    def replace(
+        self, keys: Sequence[bytes], contributions: Sequence[bytes | None], times: Sequence[int]
+    ) -> None:
+        """Give the rows with these keys new contributions."""
+        peek, put, change_of = self.store.peek, self.store.put, self._change_of
+        for key, new, time in zip(keys, contributions, times, strict=True):
+            if (old := peek(key)) == new:
+                continue
+            put(key, new)
+            left = None
+            if old is not None:
+                data, _, left = old.partition(_SEPARATOR)
+                change = change_of(left, time)
+                change.removed += data
+            if new is not None:
+                data, _, entered = new.partition(_SEPARATOR)
+                if entered != left:
+                    change = change_of(entered, time)
+                change.added += data
+
+    def flush(self) -> None:
+        changes, self._changes = self._changes, {}
+        self._send(changes)
+
+    def _change_of(self, group: bytes, time: int) -> GroupChange:
+        """Return the message that takes a group's next update."""
+        change = self._changes.get(group)
+        if change is not None and len(change.added) + len(change.removed) > MAX_CHUNK_BYTES:
+            self._send({group: change})
+            change = None
+        if change is None:
+            change = self._changes[group] = GroupChange(bytearray(), bytearray(), time)
+        elif time > change.time:
+            change.time = time
+        return change
+
+    def _send(self, changes: dict[bytes, GroupChange]) -> None:
+        self.emit(Columns(list(changes), list(changes.values()), [each.time for each in changes.values()]))
+
+    def _group_keys(self, groups: Sequence[Any]) -> tuple[list[bytes], Errors]:
+        codec = self._grouping.key
+        adds_defaults = codec.defaults is not None and codec.defaults.are_written
+        keys, errors = map_column(codec.encode, all_with_defaults(groups) if adds_defaults else groups)
+        for index, error in errors.items():
+            if isinstance(groups[index], UNRUN):
+                errors[index] = unrun_error(groups[index])
+            elif isinstance(error, TypeError):
+                errors[index] = TypeError(
+                    f"the group {groups[index]!r} cannot be written as {codec.name} ({error}); name its type "
+                    "with group_by(..., key=)"
+                )
+        return keys, unreadable_keys(codec, keys) | _oversized(keys, "group's key") | errors
+
+    def _values(self, rows: Sequence[Any]) -> tuple[list[bytes], Errors]:
+        names, columns, errors = list(self._grouping.kinds), [], Errors()
+        for name in names:
+            column, failures = _column(self._grouping.aggregates[name], rows)
+            columns.append(column)
+            errors |= failures
+        objects = list(map(dict, map(zip, repeat(names), zip(*columns, strict=True))))
+        values, failures = map_column(_encode, objects)
+        return values, _oversized(values, "aggregated values") | failures | errors
+
+
+def _column(aggregate: Count, rows: Sequence[Any]) -> tuple[Sequence[Any], Errors]:
+    values, errors = (rows, Errors()) if aggregate.of is None else map_column(aggregate.of, rows)
+    kinds = set(map(type, values))
+    if kinds <= aggregate.ready_types or (
+        kinds == {float} and isinstance(aggregate, Total) and isfinite(sum(values))
+    ):
+        return values, errors
+    prepared, failures = map_column(aggregate.prepare, values)
+    return prepared, failures | errors
+
+
+def _oversized(column: Sequence[bytes | None], what: str) -> Errors:
+    return {
+        index: ValueError(
+            f"the row's {what} would take {len(data)} bytes; the limit is {MAX_CONTRIBUTION_BYTES}"
+        )
+        for index, data in enumerate(column)
+        if data and len(data) > MAX_CONTRIBUTION_BYTES
+    }

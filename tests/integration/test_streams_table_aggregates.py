@@ -1,0 +1,82 @@
+"""A table's aggregate equals that of a fresh run after it is added, changed or reset."""
+
+import pytest
+
+from streamkeep.streams import ProcessingError, StateError, count, most, total, tumbling
+from tests.integration.test_streams_deployments import cluster, shop  # noqa: F401 - fixtures
+from tests.support.streams.described import final_table
+
+# ruff: noqa: F811 - fixtures
+
+TABLES = {
+    "source": lambda shop: shop.table("orders"),
+    "join": lambda shop: shop.table("orders").left_join(shop.table(), lambda row, _: row),
+    "foreign key": lambda shop: shop.table("orders").left_join(shop.table(), lambda row, _: row, on=str),
+}
+
+
+def parity(row):
+    return "odd" if row % 2 else "even"
+
+
+def grouped(table="source", by=parity, least=0, key=str, **aggregates):
+    def version(shop):
+        rows = TABLES[table](shop).filter(lambda row: row >= least)
+        groups = rows.group_by(by, key=key).agg(name="groups", **aggregates)
+        groups.to(shop.out)
+        return groups
+
+    return version
+
+
+@pytest.mark.parametrize("table", TABLES)
+def test_an_added_aggregate_is_filled_from_the_stored_rows(shop, table):
+    shop.send("orders", a=1, b=2, c=3, d=4)
+    shop.run(TABLES[table])
+    shop.trim("orders")
+    shop.run(grouped(table, sum=total()))
+    assert final_table(shop.read()) == {"odd": {"sum": 4}, "even": {"sum": 6}}
+    shop.send("orders", a=1, b=2, c=3, d=4)
+    assert shop.run(grouped(table, sum=total())).written == 0
+
+
+def test_changed_functions_and_added_aggregates_apply_to_all_rows(shop):
+    shop.send("orders", a=1, b=2, c=3)
+    for version, expected in [
+        (grouped(sum=total()), {"odd": {"sum": 4}, "even": {"sum": 2}}),
+        (grouped(sum=total(lambda row: row * 10)), {"odd": {"sum": 40}, "even": {"sum": 20}}),
+        (grouped(least=3, sum=total()), {"odd": {"sum": 3}}),
+        (grouped(by=lambda _: "all", sum=total(), top=most()), {"all": {"sum": 6, "top": 3}}),
+    ]:
+        shop.run(version)
+        assert final_table(shop.read()) == expected
+    shop.follow_advice(grouped(by=lambda _: "all", n=count()))
+    assert final_table(shop.read()) == {"all": {"n": 3}}
+
+
+def test_a_stored_row_that_fails_stops_a_new_aggregate_and_stays_in_a_changed_one(shop, caplog):
+    shop.send("orders", a=1, b=3)
+    shop.run(TABLES["source"])
+    failing = grouped(sum=total(lambda row: 20 // (row - 1)))
+    with pytest.raises(ProcessingError, match="ZeroDivisionError"):
+        shop.run(failing)
+    shop.run(grouped(sum=total()))
+    shop.run(failing)
+    assert final_table(shop.read()) == {"odd": {"sum": 11}} and "ZeroDivisionError" in caplog.text
+
+
+def test_groups_that_no_longer_fit_the_type_of_the_keys_need_a_reset(shop):
+    shop.send("orders", a=1)
+    shop.run(grouped(by=abs, key=int, n=count()))
+    with pytest.raises(StateError, match="--step groups"):
+        shop.run(grouped(by=lambda row: (row,), key=tuple[int], n=count()))
+
+
+@pytest.mark.parametrize("options", [{"emit": "updates"}, {"allowed_lateness": "1h"}])
+def test_a_start_warns_of_a_sum_over_repeated_results_even_through_a_topic(shop, options, caplog):
+    def version(shop):
+        shop.orders().window(tumbling("1m"), **options).count().to(shop.other)
+        shop.app.stream(shop.other, key=str).count()
+
+    shop.run(version)
+    assert "counts a window more than once" in caplog.text
