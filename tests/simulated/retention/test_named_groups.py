@@ -72,7 +72,7 @@ def on_disks_and_tiered(scene):
     return test
 
 
-@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("seed", [*seeds(1), 770002])  # That one creates topics while two disks are full.
 def test_nothing_is_deleted_unread_under_faults(seed):
     assert story.run_seed(seed).counts["rows stored"]
 

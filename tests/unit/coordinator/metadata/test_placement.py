@@ -185,6 +185,19 @@ def test_only_brokers_that_can_take_a_replica_get_one() -> None:
     assert used == {stalled.directory_ids[1], *image.brokers[4].directory_ids}
 
 
+@pytest.mark.parametrize("fault", ["full_directory_ids", "stalled_directory_ids"])
+@pytest.mark.parametrize(("racks", "expected"), [("abc", {1, 2, 3}), ("abccc", {3, 4, 5})])
+def test_a_bad_disk_gets_a_replica_only_if_the_topic_would_otherwise_have_too_few(fault, racks, expected):
+    image = cluster(*racks)
+    records = [MetadataRecord(broker=image.brokers[each].registration) for each in (1, 2)]
+    for each in records:
+        getattr(each.broker, fault).extend(each.broker.directory_ids)
+    image, _ = apply(image, records, image.index + 1)
+
+    for placed in place(image, 6, 3):
+        assert set(placed.replicas) == expected and placed.replicas[0] > 2
+
+
 @pytest.mark.parametrize("racks", [[""] * 3, [""] * 7, ["a", "b", "c"], ["a", "a", "b", "b", "c", "c"]])
 def test_many_topics_of_three_replicas_leave_leaders_and_replicas_level(racks: list[str]) -> None:
     image = cluster(*racks, directories=2)
