@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from importlib.machinery import BuiltinImporter
 from importlib.util import module_from_spec
 from types import ModuleType
@@ -13,7 +15,7 @@ Loop = TypeVar("Loop", bound=asyncio.AbstractEventLoop)
 
 
 def _own_time_module() -> ModuleType:
-    """Return a second instance of the module `time`, which no patch reaches, even an earlier one."""
+    """Return a second instance of the module `time`, which freezegun does not reach."""
     spec = BuiltinImporter.find_spec("time")
     assert spec is not None, "every interpreter has this module built in"
     BuiltinImporter.exec_module(module := module_from_spec(spec))
@@ -22,7 +24,15 @@ def _own_time_module() -> ModuleType:
 
 _TIME = _own_time_module()
 real_monotonic: Callable[[], float] = _TIME.monotonic
-real_time: Callable[[], float] = _TIME.time
+
+
+def real_time() -> float:
+    """Return the seconds since 1970. time-machine patches the C function itself, so only it can tell them."""
+    hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    if hatch is not None and hatch.is_travelling():
+        with suppress(ValueError):  # Another thread has just ended the travel.
+            return float(hatch.time.time())
+    return float(_TIME.time())
 
 
 def keep_ticking(loop: Loop) -> Loop:

@@ -1,4 +1,4 @@
-"""Clients and the test kit work under freezegun. `make test-django` installs it, and runs these."""
+"""Clients and the test kit work under freezegun and time-machine, which `make test-django` installs."""
 
 import asyncio
 import subprocess
@@ -94,10 +94,13 @@ def test_asyncio_clients_work_on_the_loop_of_the_test(is_frozen_first):
         asyncio.run(main(cluster))
 
 
-def test_real_servers_start_and_answer_when_the_sdk_is_first_imported_in_a_freeze():
+@pytest.mark.parametrize(
+    "freeze", [f"freezegun.freeze_time({PAST!r})", f"time_machine.travel({PAST!r}, tick=False)"]
+)
+def test_real_servers_start_and_answer_when_the_sdk_is_first_imported_in_a_freeze(freeze):
     program = f"""
-import freezegun
-with freezegun.freeze_time({PAST!r}):
+import freezegun, time_machine
+with {freeze}:
     from streamkeep.blocking import Producer
     from streamkeep.testing import Cluster
     with Cluster(processes=True, secure=True) as cluster:
