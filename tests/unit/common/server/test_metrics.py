@@ -46,6 +46,14 @@ def get(path: str) -> bytes:
     return f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
 
 
+async def test_the_content_type_is_the_one_that_every_scraper_knows() -> None:
+    async with serving(Metrics()) as address:
+        reader, writer = await asyncio.open_connection(*address)
+        writer.write(get("/metrics"))
+        assert b"text/plain; version=0.0.4;" in await reader.readuntil(b"\r\n\r\n")
+        await hang_up(writer)
+
+
 async def test_what_was_counted_is_served() -> None:
     metrics = Metrics()
     metrics.counter("produced_records", "Records appended.", ["topic"]).labels("flights").inc(3)
