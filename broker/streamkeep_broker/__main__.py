@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import resource
 import sys
 from dataclasses import replace
 from typing import Any
@@ -14,6 +13,7 @@ from streamkeep_broker.log.directories.shard_directories import check_no_shard_i
 from streamkeep_broker.memory import needed_bytes
 from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.limits import MIB
+from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.record_network import RecordNetwork, RecordPort
 from streamkeep_common.seams import Network
 from streamkeep_common.seams.real.disk import RealDisk
@@ -68,8 +68,8 @@ def _leave_descriptors(settings: BrokerSettings) -> BrokerSettings:
 
     The other half is left for connections.
     """
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if limit == resource.RLIM_INFINITY or settings.max_open_files <= limit // 2:
+    limit = open_file_limit()
+    if settings.max_open_files <= limit // 2:
         return settings
     _logger.warning(
         "the open file limit is %d, too low for max_open_files=%d; using %d instead. Raise the limit "

@@ -147,7 +147,8 @@ def open_file_limit() -> int:
     limit = _WINDOWS_MAX_OPEN_FILES
     if sys.platform != "win32" and IS_UNIX:
         soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        limit = sys.maxsize if soft == resource.RLIM_INFINITY else soft
+        # Only macOS accepts an infinite limit, and it then enforces a lower one.
+        limit = _MACOS_MAX_OPEN_FILES if soft == resource.RLIM_INFINITY else soft
     return limit
 
 
