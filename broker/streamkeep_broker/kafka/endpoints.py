@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from streamkeep_common.image import ClusterImage
@@ -24,3 +25,23 @@ def endpoints(image: ClusterImage, listener: str, *, with_fenced: bool = False) 
                 host, _, port = each.address.rpartition(":")
                 found[broker_id] = Endpoint(host.strip("[]"), int(port), broker.rack or None)
     return found
+
+
+def offered_endpoints(image: ClusterImage, listener: str) -> dict[int, Endpoint]:
+    """Return the brokers that Metadata lists. Clients send some requests to any of these, and some to all.
+
+    An operator sets a broker aside if clients cannot reach it, so it is left out once it leads nothing.
+    """
+
+    def is_needed(broker_id: int) -> bool:
+        mark = image.brokers[broker_id].set_aside
+        return mark is None or not mark.manual or bool(image.leader_counts.get(broker_id))
+
+    live = endpoints(image, listener)
+    return {broker_id: each for broker_id, each in live.items() if is_needed(broker_id)} or live
+
+
+def controller_id(image: ClusterImage, broker_ids: Iterable[int]) -> int:
+    """Return the broker to which admin clients are to send changes, or -1. Any live one forwards them."""
+    live = filter(image.is_live, broker_ids)
+    return min(live, key=lambda each: (image.brokers[each].set_aside is not None, each), default=-1)

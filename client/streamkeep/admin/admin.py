@@ -23,6 +23,7 @@ from typing import Literal, Self, TypeVar, cast
 from google.protobuf.message import Message
 
 from streamkeep._cluster.advice import advised_error, raise_advised, with_address_advice
+from streamkeep._cluster.broker_choice import host_addresses, preferred_brokers
 from streamkeep._cluster.client import BROKER_TIMEOUT_S, Client, client_for
 from streamkeep._cluster.cluster_view import TopicView
 from streamkeep._cluster.coordinators import Target
@@ -759,8 +760,8 @@ class ClusterAdmin:
     # --- groups ---
 
     async def list_groups(self) -> list[GroupListing]:
-        """List all groups with their states, sorted by name. Raises if an unfenced broker does not
-        respond."""
+        """List all groups with their states, sorted by name. Raises if a broker that may host groups
+        does not respond."""
         policy = RetryPolicy(budget_ms=round(self._timeout_s * 1_000))
         clock, rng = self._client.clock, self._client.rng
         return await call_with_retries(self._list_groups, clock=clock, rng=rng, policy=policy)
@@ -769,7 +770,7 @@ class ClusterAdmin:
         cluster = await self.describe_cluster()
         if cluster.feature_level < GROUPS_FEATURE_LEVEL:  # Older brokers may not support ListGroups.
             return []
-        brokers = [each.address for each in cluster.brokers if not each.fenced]
+        brokers = host_addresses(cluster.brokers)
         found = await asyncio.gather(*map(self._groups_of, brokers))
         by_name = {group.group: group for groups in found for group in groups}
         return [by_name[name] for name in sorted(by_name)]
@@ -1059,7 +1060,7 @@ class ClusterAdmin:
         if (
             topic.error.code == errors_pb2.UNKNOWN_TOPIC
         ):  # There are no transactions yet, or ACLs hide the topic.
-            return await self._hosted_by_any([each.address for each in cluster.brokers if not each.fenced])
+            return await self._hosted_by_any(host_addresses(cluster.brokers))
         raise_advised(topic.error)
         addresses = {each.broker_id: each.address for each in cluster.brokers}
         led: dict[str, set[int]] = {}
@@ -1510,7 +1511,7 @@ class ClusterAdmin:
         return known or await self._held(wanted)
 
     async def _held(self, topics: set[str]) -> list[str]:
-        up = [each.broker_id for each in (await self.describe_cluster()).brokers if not each.fenced]
+        up = [each.broker_id for each in preferred_brokers((await self.describe_cluster()).brokers)]
         obstacles = []
         for broker_id, dirs in (await self.describe_all_log_dirs(up)).items() if up else ():
             if isinstance(dirs, StreamkeepError):

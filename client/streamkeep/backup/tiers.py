@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from streamkeep._cluster.broker_choice import preferred_brokers
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep._cluster.routing import Asked, ask_leaders
@@ -104,4 +105,4 @@ async def upload_problems(client: Client, partitions: Iterable[TopicPartition]) 
 
 
 async def _live_brokers(client: Client) -> list[str]:
-    return [each.address for each in (await admin_of(client).describe_cluster()).brokers if not each.fenced]
+    return [each.address for each in preferred_brokers((await admin_of(client).describe_cluster()).brokers)]

@@ -61,6 +61,12 @@ def create_internal_topic(
     return draft.decide(None)
 
 
+def hosting_brokers(image: ClusterImage) -> set[int]:
+    """Return the leaders of the internal topics, which host all groups and transactions."""
+    topics = filter(None, map(image.topic, INTERNAL_TOPIC_LEVELS))
+    return {partition.leader for topic in topics for partition in topic.partitions}
+
+
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     """Return an internal topic that needs more replicas and can get them now, or None."""
     wanted = internal_replicas(candidates(image))

@@ -38,6 +38,7 @@ from streamkeep_coordinator.metadata import Command
 from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings, delete_topics
 from streamkeep_coordinator.metadata.create import add_partitions, create_topics
 from streamkeep_coordinator.metadata.defaults import TopicDefaults
+from streamkeep_coordinator.metadata.internal_topics import hosting_brokers
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
 from streamkeep_coordinator.metadata.upgrade import supported_feature_level, upgrade_features
 from streamkeep_coordinator.services.commands import answer
@@ -272,6 +273,7 @@ class AdminService:
             broker.disks.extend(self._active_tasks.broker_disks(broker.broker_id))
             if (mark := image.brokers[broker.broker_id].set_aside) is not None:
                 broker.set_aside.CopyFrom(mark)
+                broker.hosts_nothing = broker.broker_id not in hosting_brokers(image)
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
             metadata_index=image.index,

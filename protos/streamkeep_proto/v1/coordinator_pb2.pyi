@@ -185,6 +185,7 @@ class BrokerInfo(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     SET_ASIDE_FIELD_NUMBER: _builtins.int
     DISKS_FIELD_NUMBER: _builtins.int
+    HOSTS_NOTHING_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     broker_epoch: _builtins.int
@@ -203,6 +204,10 @@ class BrokerInfo(_message.Message):
     """The number of partitions that it leads."""
     version: _builtins.str
     """The broker's version, such as 0.3.0; empty = it has no session, or is older than that. Only in DescribeCluster."""
+    hosts_nothing: _builtins.bool
+    """The broker is set aside, and hosts no groups or transactions, so their listings need not ask it. Only in
+    DescribeCluster, and never set by an older coordinator.
+    """
     @_builtins.property
     def directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The ids of its usable log directories, 16 bytes each."""
@@ -230,10 +235,11 @@ class BrokerInfo(_message.Message):
         version: _builtins.str = ...,
         set_aside: _metadata_pb2.SetAside | None = ...,
         disks: _abc.Iterable[_vitals_pb2.DiskVitals] | None = ...,
+        hosts_nothing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["set_aside", b"set_aside"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "disks", b"disks", "draining", b"draining", "fenced", b"fenced", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas", "set_aside", b"set_aside", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "disks", b"disks", "draining", b"draining", "fenced", b"fenced", "hosts_nothing", b"hosts_nothing", "leaders", b"leaders", "rack", b"rack", "replicas", b"replicas", "set_aside", b"set_aside", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -21,6 +21,7 @@ from streamkeep.errors import (
     UnknownBrokerError,
     UnsupportedFeatureError,
 )
+from streamkeep_broker.kafka.endpoints import controller_id, offered_endpoints
 from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
 from tests.simulator.seed_run import until
 from tests.simulator.sickness import PROMISED_S, SICKNESSES
@@ -186,6 +187,27 @@ def test_a_broker_that_only_clients_cannot_reach_is_set_aside_by_hand_until_it_i
         assert marked.set_aside.cause <= SLOW_DISK, "streamctl 0.5.0 fails on any later cause"
         await ward.admin.alter_set_aside(take_back=[2])
         await until(ward.is_in_sync, 10, "it rejoins")
+
+    run_ward(story)
+
+
+@pytest.mark.parametrize("has_only_replica", [False, True])
+def test_no_request_waits_for_a_broker_that_is_set_aside(has_only_replica):
+    async def story(ward):
+        await ward.use("writes", "group", hosts_on=1)
+        await ward.admin.create_topic("old", partitions=3, replication_factor=3)
+        if has_only_replica:
+            await ward.admin.create_topic("lone", partitions=3, replication_factor=1)
+        ward.fabric.cut_both("client", "broker-1")
+        await ward.admin.alter_set_aside(set_aside=[1])
+        await asyncio.sleep(PROMISED_S)
+        assert len(await ward.admin.list_groups()) == 1
+        assert not await ward.admin.list_transactions()
+        await ward.admin.delete_topic("old")
+        await ward.admin.wait_until_deleted("old")
+        offered = offered_endpoints(ward.image, "kafka")
+        assert (1 in offered, controller_id(ward.image, offered)) == (has_only_replica, 2)
+        ward.fabric.heal()
 
     run_ward(story)
 

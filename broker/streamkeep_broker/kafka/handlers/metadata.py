@@ -9,7 +9,7 @@ from typing import Final, cast
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.endpoints import endpoints
+from streamkeep_broker.kafka.endpoints import controller_id, endpoints, offered_endpoints
 from streamkeep_broker.kafka.handlers.topics import create_missing_topics, invalid_name
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire.errors import ErrorCode
@@ -51,7 +51,7 @@ class MetadataHandlers(Handlers):
     async def metadata(self, request: MetadataRequest, call: Call) -> MetadataResponse:
         not_created = await self._create_missing(request, call)
         image = self.broker.image()
-        brokers = endpoints(image, call.listener)
+        brokers = offered_endpoints(image, call.listener)
         found: Iterable[TopicImage | MetadataResponseTopic]
         if request.topics is None or (call.version == 0 and not request.topics):
             found = await select(image.topics.values(), lambda each: call.may(DESCRIBE, TOPIC, each.name))
@@ -69,7 +69,7 @@ class MetadataHandlers(Handlers):
                 for broker_id, (host, port, rack) in listed.items()
             ],
             cluster_id=image.cluster_id,
-            controller_id=min(brokers, default=-1),
+            controller_id=controller_id(image, brokers),
             topics=await encoder.encode(
                 found, partial(call.authorized_operations, TOPIC, is_wanted=is_wanted)
             ),
@@ -95,7 +95,7 @@ class MetadataHandlers(Handlers):
         brokers = endpoints(image, call.listener, with_fenced=request.include_fenced_brokers)
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
-            controller_id=min(filter(image.is_live, brokers), default=-1),
+            controller_id=controller_id(image, brokers),
             brokers=[
                 DescribeClusterBroker(
                     broker_id=broker_id,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence, Set
 
+from streamkeep._cluster.broker_choice import preferred_brokers
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.routing import Asked, ask_leaders
 from streamkeep.admin.settings import chosen_settings
@@ -138,7 +139,7 @@ class ClusterSource:
 
     async def _any_broker(self) -> str:
         brokers = (await self._admin.describe_cluster()).brokers
-        if not (live := [each.address for each in brokers if not each.fenced]):
+        if not (live := [each.address for each in preferred_brokers(brokers)]):
             raise UnavailableError("the source cluster has no live broker")
         return self._client.rng.choice(live)
 
