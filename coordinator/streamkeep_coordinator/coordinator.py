@@ -153,7 +153,10 @@ class Coordinator:
             on_activate=self._metrics.activations.inc,
             on_elected=lambda kind: self._metrics.elections.labels(kind.value).inc(),
         )
-        listeners = self._listener = Listeners(self._registry)
+        listeners = self._listener = Listeners(
+            self._registry,
+            is_another_server=lambda address: self._is_another_server(images.committed, address),
+        )
         services = self._services(images, controller, quorum, active_tasks)
         services.append(listeners.settings_service(COORDINATOR_SETTINGS, settings, self._origins))
         await self._listen(listeners, services, images, quorum)
@@ -307,6 +310,16 @@ class Coordinator:
             QuorumService(quorum.membership_manager, quorum.driver).service(),
             readiness(lambda: self.is_ready),
         ]
+
+    def _is_another_server(self, image: ClusterImage, address: str) -> bool:
+        """An address that no server advertises may be a load balancer's, and then stands for this one too."""
+        members = () if image.quorum is None else image.quorum.members
+        owners = {
+            member.coordinator_id
+            for member in members
+            if address in (member.address, *(each.address for each in member.listeners))
+        }
+        return self._settings.id not in owners if owners else address in image.server_addresses
 
     def _own_address(self, listening: str) -> str:
         """Return the address to advertise to other coordinators, or "" if only a wildcard address is known.

@@ -2,7 +2,9 @@
 
 A channel dials only when a call needs it, and looks its name up each time, so that a new address wins. If the
 lookup fails or hangs, it dials the last known addresses. Another machine may have them by now, so no call is
-sent there until TLS has verified the name or, without TLS, the server has confirmed its cluster.
+sent there until the server has said who it is. TLS alone does not tell, because servers may share a
+certificate. An older server cannot tell either, so such a link is also given up once the name resolves
+elsewhere.
 """
 
 from __future__ import annotations
@@ -26,13 +28,21 @@ from streamkeep_common.seams.network import (
 )
 from streamkeep_common.seams.opening import Openings
 from streamkeep_common.seams.tcp.resolver import RESOLVER, UnresolvedError, host_of, needs_name_server
-from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
+from streamkeep_proto.v1.authentication_pb2 import (
+    CheckAddressRequest,
+    CheckAddressResponse,
+    WhoAmIRequest,
+    WhoAmIResponse,
+)
 
 CLOSED: Final = "the channel is closed"
 FIRST_PAUSE_S, MAX_PAUSE_S, OUTAGE_PAUSE_S = 0.05, 0.2, 1.0
 """How long calls fail at once after an attempt to connect has failed."""
 
 _WHO_AM_I: Final = UnaryMethod("/streamkeep.v1.AuthenticationService/WhoAmI", WhoAmIRequest, WhoAmIResponse)
+_CHECK_ADDRESS: Final = UnaryMethod(
+    "/streamkeep.v1.AuthenticationService/CheckAddress", CheckAddressRequest, CheckAddressResponse
+)
 
 
 class Link(Channel, Protocol):
@@ -59,6 +69,8 @@ class RedialingChannel:
     def __init__(self, address: str, make_link: MakeLink, *, is_tls: bool) -> None:
         self._address, self._make_link, self._is_tls = address, make_link, is_tls
         self._current: Link | None = None
+        self._last_known_ips: Sequence[str] = ()
+        """The addresses of the current link, if it was made while lookups failed."""
         self._links: list[Link] = []
         self._dialing = asyncio.Lock()
         self._openings = Openings()
@@ -97,7 +109,10 @@ class RedialingChannel:
 
     def _usable(self) -> Link | None:
         self._check_open()
-        if self._current is not None and not self._current.takes_calls:
+        if self._current is not None and (
+            not self._current.takes_calls
+            or (self._last_known_ips and RESOLVER.has_moved(host_of(self._address), self._last_known_ips))
+        ):
             self._current = None
         return self._current
 
@@ -124,18 +139,31 @@ class RedialingChannel:
 
     async def _dial(self) -> Link:
         host, cluster_id = host_of(self._address), RESOLVER.cluster_at(self._address)
+        self._last_known_ips = ()
         if not needs_name_server(host):
             return self._add_link(())
         if RESOLVER.knows(host) and (self._is_tls or cluster_id):
             found = await RESOLVER.resolve(host, or_last_known=True)
             link = self._add_link(found.ips)
-            if found.is_current or self._is_tls or await _confirms(link, cluster_id):
+            if found.is_current:
+                return link
+            if await self._is_right_server(link, cluster_id):
+                self._last_known_ips = found.ips
                 return link
             await link.close()
         if await RESOLVER.is_slow(host):
             # The system's resolver waits 5 s for a silent name server per query. grpcio's moves on sooner.
             return self._add_link(())
         return self._add_link((await RESOLVER.resolve(host, or_last_known=False)).ips)
+
+    async def _is_right_server(self, link: Link, cluster_id: str) -> bool:
+        """Ask who answers at a last known address. With TLS, the certificate vouches for the cluster."""
+        if not self._is_tls:
+            identity = await _ask(link, _WHO_AM_I, WhoAmIRequest(expected_cluster_id=cluster_id))
+            if identity is None or not identity.is_expected_cluster:
+                return False
+        check = await _ask(link, _CHECK_ADDRESS, CheckAddressRequest(address=self._address))
+        return check is None or not check.is_another_server
 
     def _add_link(self, ips: Sequence[str]) -> Link:
         self._check_open()
@@ -160,13 +188,11 @@ def pause_s(failing_s: float) -> float:
     return min(FIRST_PAUSE_S + failing_s / 2, MAX_PAUSE_S)
 
 
-async def _confirms(link: Link, cluster_id: str) -> bool:
-    """Return whether the server says that it belongs to the cluster. Raises RpcError if none answers."""
-    request = WhoAmIRequest(expected_cluster_id=cluster_id)
+async def _ask(link: Link, method: UnaryMethod[Q, R], request: Q) -> R | None:
+    """Return the answer, or None if the server does not serve this call. Raises RpcError if none answers."""
     try:
-        answer = await link.call(_WHO_AM_I, request, timeout_s=CONNECT_TIMEOUT_MS / 1_000)
+        return await link.call(method, request, timeout_s=CONNECT_TIMEOUT_MS / 1_000)
     except RpcError as error:
         if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED):
             raise
-        return False
-    return answer.is_expected_cluster
+        return None

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
-from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
+from streamkeep_common.methods import AUTHENTICATION_SERVICE, CHECK_ADDRESS, LOGIN
 from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import (
     CallInfo,
@@ -105,16 +105,20 @@ class SecuredListener:
         self._report(CallInfo(peer), "", reason)
 
     def _guard(self, service: Service) -> Service:
-        """Return the service with authentication added to every method.
+        """Return the service with authentication added to every method but `CheckAddress`.
 
         Unary methods are served as streams, which is identical on the wire. Otherwise gRPC would read the
         whole request before the credentials could be checked.
         """
         streams = {method: self._stream(method.path, handler) for method, handler in service.streams.items()}
+        unguarded = {}
         for method, handler in service.unary.items():
-            as_stream = StreamMethod(method.path, method.request_type, method.response_type)
-            streams[as_stream] = self._call(method.path, handler)
-        return replace(service, unary={}, streams=streams)
+            if method == CHECK_ADDRESS:  # A client asks this before it shows its credentials.
+                unguarded[method] = handler
+            else:
+                as_stream = StreamMethod(method.path, method.request_type, method.response_type)
+                streams[as_stream] = self._call(method.path, handler)
+        return replace(service, unary=unguarded, streams=streams)
 
     def _call(self, path: str, handler: UnaryHandler) -> StreamHandler:
         """Return a handler that authenticates the caller and then runs the unary `handler`."""

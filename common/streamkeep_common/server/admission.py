@@ -7,7 +7,7 @@ import logging
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_common.seams.network import ANONYMOUS
@@ -25,6 +25,21 @@ _MIN_RESERVE_DESCRIPTORS: Final = 56
 """Half of it lets another principal start a producer, a consumer and an admin client."""
 
 _logger = logging.getLogger(__name__)
+
+
+class LogFiles(Protocol):
+    """A broker's cache of open log files, which lends connections the descriptors that it does not need."""
+
+    @property
+    def max_files(self) -> int: ...
+    @property
+    def open_files(self) -> int: ...
+    def lend(self, descriptors: int) -> None: ...
+
+
+def lendable(files: LogFiles) -> int:
+    """Return the descriptors that logs can spare. A loan cannot be recalled, so they keep room to grow."""
+    return max(0, files.max_files - max(files.max_files // 4, 2 * files.open_files))
 
 
 @dataclass(slots=True, eq=False)
@@ -73,14 +88,15 @@ def _pending_descriptors(open_file_limit: int) -> int:
 class Admission:
     """The limits on a server's connections: its file descriptors, and the number on each Kafka listener."""
 
-    def __init__(self, metrics: Metrics, *, open_file_limit: int, log_files: int) -> None:
+    def __init__(self, metrics: Metrics, *, open_file_limit: int, log_files: LogFiles | None) -> None:
         self._descriptors = _Limit(
-            descriptor_share(open_file_limit, log_files),
+            descriptor_share(open_file_limit, 0 if log_files is None else log_files.max_files),
             name="descriptors",
             setting="listen",
             unit="file descriptors for connections",
             remedy="the open file limit",
         )
+        self._log_files, self._limit_without_loan, self._loan = log_files, self._descriptors.share.limit, 0
         self._pending_descriptors = _pending_descriptors(open_file_limit)
         self._by_listener: dict[str, _Limit] = {}
         self._open_file_limit = open_file_limit
@@ -113,6 +129,7 @@ class Admission:
 
         Raises RpcError(UNAVAILABLE) if there is no room for it. The error names no other principal.
         """
+        self._settle_loan()
         costs = {self._descriptors: descriptors}
         if listener in self._by_listener:
             costs[self._by_listener[listener]] = 1
@@ -121,10 +138,12 @@ class Admission:
                 raise _refusal(limit, principal)
         for limit, amount in costs.items():
             limit.share.take(principal, amount)
+        self._settle_loan()
 
         def release() -> None:
             for limit, amount in costs.items():
                 limit.share.release(principal, amount)
+            self._settle_loan()
 
         return release
 
@@ -145,7 +164,19 @@ class Admission:
             )
         return found
 
+    def _settle_loan(self) -> None:
+        """Borrow from the logs what connections use beyond their own limit, and give back the rest."""
+        if (files := self._log_files) is None:
+            return
+        share, offered = self._descriptors.share, lendable(files)
+        needed = max(0, share.total - self._limit_without_loan)
+        if (loan := min(needed, max(self._loan, offered))) != self._loan:
+            self._loan = loan
+            files.lend(loan)
+        share.limit = self._limit_without_loan + max(loan, offered)
+
     def _limits(self) -> list[_Limit]:
+        self._settle_loan()
         return [self._descriptors, *self._by_listener.values()]
 
     def _export(self) -> None:

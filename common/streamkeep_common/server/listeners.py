@@ -11,19 +11,24 @@ from typing import Final
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.methods import AUTHENTICATION_SERVICE, WHO_AM_I
+from streamkeep_common.methods import AUTHENTICATION_SERVICE, CHECK_ADDRESS, WHO_AM_I
 from streamkeep_common.platforms import open_descriptors, open_file_limit
 from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.security.accounts import Accounts
-from streamkeep_common.server.admission import Admission
+from streamkeep_common.server.admission import Admission, LogFiles
 from streamkeep_common.server.listener_view import ListenerView
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.server.settings_service import NumberedSettings, settings_service
 from streamkeep_common.settings import Origin, SettingsTable
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
-from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
+from streamkeep_proto.v1.authentication_pb2 import (
+    CheckAddressRequest,
+    CheckAddressResponse,
+    WhoAmIRequest,
+    WhoAmIResponse,
+)
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 
 _logger = logging.getLogger(__name__)
@@ -34,11 +39,19 @@ MECHANISMS: Final = ("tls", "certificate", "scram", "oidc", "none")
 class Listeners:
     """All listeners of a server as one `seams.Listener`. Its address is that of the default listener.
 
-    Their connections leave file descriptors for `log_files` open files.
+    Their connections leave file descriptors for `log_files`. `is_another_server` tells whether a host:port
+    stands for another server than this one.
     """
 
-    def __init__(self, metrics: Metrics, log_files: int = 0) -> None:
+    def __init__(
+        self,
+        metrics: Metrics,
+        log_files: LogFiles | None = None,
+        *,
+        is_another_server: Callable[[str], bool] = lambda _: False,
+    ) -> None:
         self._metrics = metrics
+        self._is_another_server = is_another_server
         self.admission = Admission(metrics, open_file_limit=open_file_limit(), log_files=log_files)
         self.further: tuple[ListenerAddress, ...] = ()
         """The names and advertised addresses of all listeners except the default one."""
@@ -84,7 +97,12 @@ class Listeners:
         `protocol=kafka`. Raises OSError if an address cannot be bound.
         """
         default, *further = settings
-        services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: partial(_who_am_i, image)}, {})]
+        identity = Service(
+            AUTHENTICATION_SERVICE,
+            {WHO_AM_I: partial(_who_am_i, image), CHECK_ADDRESS: self._check_address},
+            {},
+        )
+        services = [*services, identity]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
         if any(each.protocol != "kafka" and not each.serves_tls for each in settings):
             self.admission.watch_open_files(open_descriptors)
@@ -114,6 +132,9 @@ class Listeners:
 
     async def stop(self, grace_s: float) -> None:
         await asyncio.gather(*(each.stop(grace_s) for each in self._listeners))
+
+    async def _check_address(self, request: CheckAddressRequest, _info: CallInfo) -> CheckAddressResponse:
+        return CheckAddressResponse(is_another_server=self._is_another_server(request.address))
 
 
 async def _serve_open(network: Network, settings: ListenerSettings, services: Sequence[Service]) -> Listener:

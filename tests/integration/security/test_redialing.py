@@ -11,6 +11,7 @@ from uuid import uuid4
 import pytest
 from cryptography import x509
 
+from streamkeep import Password
 from streamkeep_common import methods
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_common.seams.failures import Cause, cause_of
@@ -22,7 +23,7 @@ from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.security.networks import server_network
 from streamkeep_local.certificates import LOOPBACK
 from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest
-from tests.integration.security.world import WIRES, principal, principal_after_retries
+from tests.integration.security.world import PASSWORD, WIRES, principal, principal_after_retries
 from tests.support.ports import reserve_address
 from tests.support.waiting import until
 
@@ -59,10 +60,10 @@ def names(monkeypatch):
     server.repair()
 
 
-async def start(world, names, *, is_tls, certified_name=None):
+async def start(world, names, *, is_tls, certified_name=None, **options):
     """Start a server that the process has heard of but never dialed. Return its address, and a channel."""
     world.authority.issue("broker", names=[x509.DNSName(certified_name or names.name)])
-    await world.start(tls_mode="prefer", authentication="certificate,anonymous")
+    await world.start(**{"tls_mode": "prefer", "authentication": "certificate,anonymous"} | options)
     address = world.address.replace("127.0.0.1", names.name)
     RESOLVER.remember("first", [address])
     await RESOLVER.resolve(names.name, or_last_known=False)
@@ -109,6 +110,41 @@ async def test_a_new_address_wins(world, names, wire, is_tls):
     await failure_of(ask(channel))
     names.ips, names.fault = ["::1", "127.0.0.1"], ""
     assert await principal_after_retries(channel, wire) == "User:ANONYMOUS"
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+async def test_another_server_of_the_cluster_at_the_last_known_address_gets_no_call(
+    world, names, wire, is_tls
+):
+    _, channel = await start(world, names, is_tls=is_tls, is_another_server=lambda _: True)
+    names.fault = "denies"
+    error = await failure_of(principal(channel.open(wire)))
+    assert (error.status, cause_of(error), world.callers) == (Status.UNAVAILABLE, Cause.NAME, [])
+
+
+@pytest.mark.parametrize("is_another", [False, True])
+async def test_asking_who_answers_needs_no_login(world, names, wire, is_another):
+    options = {"tls_mode": "require", "authentication": "certificate,scram"}
+    address, _ = await start(world, names, is_tls=True, is_another_server=lambda _: is_another, **options)
+    names.fault = "denies"
+    call = principal(world.dial(world.trust, Password("alice", PASSWORD), address=address).open(wire))
+    if is_another:
+        assert cause_of(await failure_of(call)) is Cause.NAME
+    else:
+        assert await call == "User:alice"
+    assert b'mechanism="none"} 0.0' in world.metrics.render()
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+async def test_a_last_known_address_is_given_up_once_the_name_resolves_elsewhere(world, names, is_tls):
+    _, channel = await start(world, names, is_tls=is_tls)
+    names.fault = "denies"
+    await ask(channel)
+    names.ips, names.fault = ["::1"], ""
+    with pytest.raises(RpcError):  # Nothing listens at the new address.
+        async with asyncio.timeout(30):
+            while True:
+                await ask(channel)
 
 
 async def test_a_failure_names_its_cause(world, names):

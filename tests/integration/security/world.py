@@ -81,11 +81,11 @@ class World(AsyncExitStack):
         required = {"id": "1", "listen": "127.0.0.1:0", "data_dirs": "unused"}
         return BrokerSettings.of(required | secured | self.provider.settings | overrides)
 
-    async def start(self, **overrides):
+    async def start(self, is_another_server=lambda _: False, **overrides):
         services = [Service(methods.BROKER_SERVICE, {}, dict.fromkeys(WIRES.values(), self._answer))]
         services += [Service(each.path.split("/")[1], {}, {each: self._note}) for each in BETWEEN_SERVERS]
         self.metrics = Metrics()
-        self.listeners = Listeners(self.metrics)
+        self.listeners = Listeners(self.metrics, is_another_server=is_another_server)
         settings = self.settings(**overrides).all_listeners
         with patch("streamkeep_common.server.listeners.RealClock", return_value=self.clock):
             await self.listeners.start(

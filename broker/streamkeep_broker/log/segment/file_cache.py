@@ -32,12 +32,23 @@ class FileCache:
     def __init__(self, disk: Disk, *, capacity: int) -> None:
         assert capacity >= 1
         self._disk = disk
-        self._capacity = capacity
+        self.max_files = self._capacity = capacity
         self._lock = threading.Lock()
         self._open_files: OrderedDict[CachedFile, None] = OrderedDict()
         """The files that have a descriptor, least recently used first."""
         self._synced_files: OrderedDict[CachedFile, None] = OrderedDict()
         """Those of them without unsynced writes, and some that have been written since they were added."""
+
+    @property
+    def open_files(self) -> int:
+        return len(self._open_files)
+
+    def lend(self, descriptors: int) -> None:
+        """Keep this many files fewer than `max_files` open, until the next call."""
+        assert 0 <= descriptors < self.max_files
+        with self._lock:
+            self._capacity = self.max_files - descriptors
+            self._shrink()
 
     def open(self, path: Path, *, create: bool = False) -> CachedFile:
         """Return a file that opens on first use, and is created then if `create` is set.

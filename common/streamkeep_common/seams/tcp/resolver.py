@@ -94,6 +94,9 @@ class _Name:
         waited_s = 0.0 if lookup is None else monotonic() - lookup.began_s
         return bool(self.failure) or max(waited_s, self._took_s) > HANG_S
 
+    def keep_fresh(self) -> None:
+        self.refresh(REUSE_S if self.is_failing else REFRESH_S)
+
     def refresh(self, after_s: float) -> _Lookup | None:
         """Return the running lookup. One is started unless the last ended less than `after_s` ago."""
         if (lookup := self._lookup) is not None and lookup.process.is_current:
@@ -152,6 +155,12 @@ class Resolver:
         await lookup.wait(lookup.began_s + HANG_S - monotonic())
         return not lookup.ended.done()
 
+    def has_moved(self, host: str, ips: Iterable[str]) -> bool:
+        """Return whether a name has since lost any of these addresses, and start its lookup if one is due."""
+        name = self._name(host)
+        name.keep_fresh()
+        return any(each not in name.ips for each in ips)
+
     def knows(self, host: str) -> bool:
         """Return whether a name has last known addresses."""
         return bool(self._name(host).ips)
@@ -161,8 +170,7 @@ class Resolver:
         for address in addresses:
             if (host := host_of(address)) and needs_name_server(host):
                 self._cluster_ids[address] = cluster_id
-                name = self._name(host)
-                name.refresh(REUSE_S if name.is_failing else REFRESH_S)
+                self._name(host).keep_fresh()
 
     def cluster_at(self, address: str) -> str:
         """Return the id of the cluster that host:port belongs to, or "" if that is not known."""
