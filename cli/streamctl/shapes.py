@@ -384,7 +384,14 @@ _BACKUP_SHAPES: Mapping[str, Shape] = {
     "backup verify": {"backup": _BACKUP, "objects": "number", "problems": ["text"], "details": [_FINDING]},
     "backup copy": {"backup": _BACKUP, "objects": "number", "problems": ["text"], "details": [_FINDING]},
     "backup apply-retention": [{"topic": "text", "retention_ms": "number", "retention_bytes": "number"}],
+    "backup prune": {
+        **{key: [_BACKUP] for key in ("removed", "kept")},
+        **dict.fromkeys(("objects", "size_bytes"), "number"),
+        "details": [_FINDING],
+        "dry_run": "flag",
+    },
     "backup restore": {
+        "is_from_manifests": "flag",
         "details": [_FINDING],
         "backup": _BACKUP,
         "dry_run": "flag",

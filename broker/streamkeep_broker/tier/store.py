@@ -18,6 +18,7 @@ from streamkeep_common.seams.bucket import (
     ObjectMissingError,
     StoredObject,
 )
+from streamkeep_common.tier.names import BACKUPS_FOLDER, delay_name
 from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_common.tier.sealing import DamagedObjectError, seal, unseal
 from streamkeep_proto.v1.tier_pb2 import TierEntry, TierMarker
@@ -48,6 +49,7 @@ class Store:
         self._clock = clock
         self._rate_bytes = rate_bytes
         self._paid_until_s = 0.0
+        self._published_delay_ms: int | None = None
         self._buckets: dict[str, Bucket] = {}
         self._checked = ("", "")
         self._problem = _UNCHECKED
@@ -114,6 +116,23 @@ class Store:
             return False
         await self.get(witness)  # in another bucket, this raises the marker's problem
         return True
+
+    async def publish_delay(self) -> None:
+        """Record a changed delete delay beside the backups, whose expiry is listed without the cluster."""
+        image = self._image()
+        assert image.tier_store is not None
+        delay_ms = image.tier_store.delete_delay_ms
+        if image.tier_store.last_backup_ms and self._published_delay_ms not in (None, delay_ms):
+            if self.problem:
+                return
+            name = delay_name(self._clock.now_ms(), delay_ms)
+            key = f"{self.folder or image.cluster_id}/{BACKUPS_FOLDER}/{name}"
+            try:
+                await self._ask(lambda bucket: bucket.put(key, b""))
+            except BucketError as error:
+                _logger.info("could not record the new delete delay in the bucket, will retry: %s", error)
+                return
+        self._published_delay_ms = delay_ms
 
     async def write_marker(self, url: str, name: str) -> None:
         """Write a new marker to the cluster's folder at `url`, which must be the current URL."""

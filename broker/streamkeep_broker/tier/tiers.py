@@ -219,6 +219,7 @@ class Tiers:
                 await self.store.check_marker()
                 if was_unusable and not self.store.problem:
                     self.downloads.end_outage()
+                await self.store.publish_delay()
             for _ in range(round(MARKER_CHECK_S / MARKER_RETRY_S)):  # another request may find a problem
                 if await self._check.wait(MARKER_RETRY_S) or self.store.problem:
                     break

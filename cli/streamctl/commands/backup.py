@@ -26,13 +26,14 @@ from streamctl.invocation import (
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, seconds_text, size_text
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.durations import Milliseconds
 from streamctl.ui.findings import note_findings
-from streamctl.ui.output import emit, note
+from streamctl.ui.output import confirm, emit, note
 from streamctl.ui.progress import show_progress
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep.backup import Archive, BackupInfo, RestoreReport, Verification
+    from streamkeep.backup import Archive, BackupInfo, PruneReport, RestoreReport, Verification
     from streamkeep_common.seams.bucket import Bucket
 
 T = TypeVar("T")
@@ -105,7 +106,10 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
 @local_list_options
 @pass_invocation
 def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_credentials: str) -> None:
-    """List the backups in the bucket at URL, oldest first, and when they expire. This needs no cluster."""
+    """List the backups in the bucket at URL, oldest first, and when they expire. This needs no cluster.
+
+    A backup that lacks an object is shown as damaged. Only `backup verify` checks the objects' contents.
+    """
     found = _read(url, tier_options, tier_credentials, lambda archive: archive.list_backups())
     emit(invocation, [asdict(each) for each in found], _table(found), names=[each.name for each in found])
     _warn(each.problem for each in found if each.problem)
@@ -160,7 +164,7 @@ def copy(
     no_recheck: bool,
     **access: str,
 ) -> None:
-    """Copy a backup with all its records to the bucket DESTINATION, where it never expires.
+    """Copy a backup with all its records to the bucket DESTINATION, where it stays until it is pruned.
 
     Objects that an earlier copy has written there are checked and kept. If interrupted, run this again. A
     copy into the cluster's own bucket puts a backup's lost objects back, and keeps its expiry.
@@ -180,11 +184,79 @@ def copy(
     note(f"copied the backup and its {counted(result.objects, 'object')}")
 
 
+def _age_ms(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
+    if text is not None and text.strip()[-1:].isdigit():
+        raise click.BadParameter("an age needs a unit, as in 30d")
+    return Milliseconds(100 * 365 * 86_400_000)(context, parameter, text)
+
+
+@backup.command()
+@click.argument("url")
+@click.option(
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="COUNT",
+    help="Keep this many whole copies, and all later ones.",
+)
+@click.option(
+    "--older-than",
+    "older_than_ms",
+    metavar="DURATION",
+    callback=_age_ms,
+    help="Remove only the copies of backups that are older than this, such as 30d.",
+)
+@click.option(
+    "--name",
+    "names",
+    multiple=True,
+    metavar="BACKUP",
+    help="Remove this copy, even if unreadable. May be repeated.",
+)
+@bucket_options
+@dry_run_option
+@yes_option
+@local_options
+@pass_invocation
+def prune(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **rule: Any) -> None:
+    """Remove old copies from URL, the destination of `backup copy`, with the objects that no other needs.
+
+    The newest whole copy always stays, and a copy may be running meanwhile. Nothing is deleted in a cluster's
+    own folder, or if a manifest is unreadable. If interrupted, run this again.
+
+    \b
+    streamctl backup prune s3://vault/prod --keep 3 --older-than 30d
+    """
+    from streamkeep.backup import prune_copies
+
+    run = partial(_read, url, rule.pop("tier_options"), rule.pop("tier_credentials"))
+    if rule["keep"] is None and rule["older_than_ms"] is None and not rule["names"]:
+        raise click.UsageError("say which copies to remove, with --keep, --older-than or --name")
+    plan = report = run(partial(prune_copies, dry_run=True, **rule))
+    note_findings(plan.details)
+    if not dry_run:
+        if plan.removed or plan.objects:
+            confirm(f"Remove {_extent(plan)}?", yes=yes)
+        with show_progress("pruning") as progress:
+            report = run(partial(prune_copies, plan=plan, progress=progress, **rule))
+        note_findings(each for each in report.details if each not in plan.details)
+    rows = [(each.name, "would be removed" if dry_run else "removed") for each in report.removed]
+    rows += [(each.name, "kept") for each in report.kept]
+    emit(invocation, {**_fields(report), "dry_run": dry_run}, Table(("NAME", "RESULT"), sorted(rows)))
+    note(f"{'would remove' if dry_run else 'removed'} {_extent(report)}")
+
+
+def _extent(report: PruneReport) -> str:
+    copies = f"{len(report.removed)} of {counted(len(report.removed) + len(report.kept), 'backup')}"
+    return f"{copies} and {counted(report.objects, 'object')} ({size_text(report.size_bytes)})"
+
+
 @backup.command()
 @click.argument("url")
 @_name_option
 @click.option("--at", metavar="TIME", help="The newest backup up to this time, such as 2026-12-26T08:00Z.")
 @click.option("--topic", "topics", multiple=True, metavar="TOPIC", help="Only this topic. May be repeated.")
+@click.option("--topic-id", type=click.UUID, metavar="ID", help="Choose among the topics that had that name.")
+@click.option("--from-manifests", is_flag=True, help="Use what each --topic has uploaded, and no backup.")
 @click.option("--as", "rename_to", metavar="NAME", help="Give the one --topic this name.")
 @click.option("--latest", is_flag=True, help="Add what was uploaded later, even parts of transactions.")
 @click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
@@ -217,14 +289,14 @@ def restore(
     A restore never overwrites records, and never writes to URL. The topics can be neither read nor written
     until it has finished. If it is interrupted, run it again. Without --topic, it also restores the ACLs and
     quotas. Restored records stay until you run `streamctl backup apply-retention`.
+
+    A deleted --topic comes from the newest backup that has it. If none has, its uploaded records come back
+    from its manifests during the delete delay, without its settings and groups.
     """
     from streamctl.connection import ask
     from streamkeep.backup import restore_backup
 
-    if options["rename_to"] is not None and len(options["topics"]) != 1:
-        raise click.UsageError("--as needs exactly one --topic")
-    if name is not None and at is not None:
-        raise click.UsageError("--name and --at cannot be used together")
+    _check_choice(name, at, options)
     access = options.pop("tier_options"), options.pop("tier_credentials")
 
     async def run(cluster: Cluster, **more: Any) -> RestoreReport:
@@ -237,16 +309,27 @@ def restore(
     _show_plan(report, options["skip"])
     if report.topics and not dry_run:
         confirm_change(invocation, f"Restore {counted(len(report.topics), 'topic')} here?", yes=yes)
-        shown = set(report.details)
+        shown, name = set(report.details), None if report.is_from_manifests else report.backup.name
+        options["from_manifests"] = report.is_from_manifests
         try:
             with show_progress("restoring") as progress:
-                report = ask(invocation, partial(run, name=report.backup.name, progress=progress))
+                report = ask(invocation, partial(run, name=name, progress=progress))
         except KeyboardInterrupt:
-            again = f"run this command again with --name {report.backup.name}"
+            again = "run this command again" + (f" with --name {name}" if name else "")
             note(f"interrupted: topics may be incomplete and unusable; to finish, {again}")
             raise
         note_findings(each for each in report.details if each not in shown)
     _show_restore(invocation, report, dry_run=dry_run)
+
+
+def _check_choice(name: str | None, at: str | None, options: dict[str, Any]) -> None:
+    for flag, value in (("--as", options["rename_to"]), ("--topic-id", options["topic_id"])):
+        if value is not None and len(options["topics"]) != 1:
+            raise click.UsageError(f"{flag} needs exactly one --topic")
+    if name is not None and at is not None:
+        raise click.UsageError("--name and --at cannot be used together")
+    if options["from_manifests"] and (not options["topics"] or (name, at) != (None, None)):
+        raise click.UsageError("--from-manifests needs --topic, and cannot be used with --name or --at")
 
 
 @backup.command("apply-retention")
@@ -295,10 +378,16 @@ def apply_retention(
 
 
 def _show_plan(report: RestoreReport, skip: int) -> None:
+    from streamkeep.backup.stored import time_text
+
     if report.topics:
         topics, groups = counted(len(report.topics), "topic"), counted(len(report.groups), "group")
         access = f"{counted(report.acls, 'ACL')} and {counted(report.quotas, 'quota')}"
-        note(f"backup {report.backup.name}: {topics}, {groups}, {access} to restore")
+        source = f"backup {report.backup.name}"
+        if report.is_from_manifests:
+            until = time_text(report.backup.time_ms)
+            source = f"what cluster {report.backup.cluster_id} has uploaded until {until}"
+        note(f"{source}: {topics}, {groups}, {access} to restore")
         note(
             f"new records begin {skip:,} offsets after the restored ones; if this backup was restored "
             "before, pass a larger --skip, or they reuse the offsets of those that were written then"
@@ -321,7 +410,7 @@ def _show_objects(invocation: Invocation, result: Verification) -> None:
     emit(invocation, _fields(result), _table([replace(result.backup, problem=problem)]))
 
 
-def _fields(result: RestoreReport | Verification) -> dict[str, object]:
+def _fields(result: PruneReport | RestoreReport | Verification) -> dict[str, object]:
     return asdict(replace(result, details=[])) | {"details": [each.to_json() for each in result.details]}
 
 

@@ -21,7 +21,7 @@ from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.durations import Milliseconds
 from streamctl.ui.findings import note_findings
-from streamctl.ui.output import emit, note
+from streamctl.ui.output import confirm, emit, note
 from streamctl.ui.progress import show_progress
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
@@ -47,8 +47,8 @@ def tier() -> None:
     "delete_delay_ms",
     metavar="DURATION",
     callback=Milliseconds(_MAX_DELAY_MS),
-    help="How long backups and deleted topics can be restored, such as 30d.  "
-    "[default: unchanged, initially 7d]",
+    help="How long backups and deleted topics can be restored, such as 30d. It also applies to existing "
+    "ones.  [default: unchanged, initially 7d]",
 )
 @click.option("--moved", is_flag=True, help="All objects have been copied from the previous URL to this one.")
 @click.option("--lost", is_flag=True, help="The previous bucket is gone: upload what the disks have again.")
@@ -87,6 +87,9 @@ def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **o
         _show_losses(plan := run(validate_only=True))
         ask_first = require_confirmation if plan.details else confirm_change
         ask_first(invocation, "Forget the previous bucket, with its backups?", yes=yes)
+    elif options["delete_delay_ms"] is not None and not dry_run and (plan := run(validate_only=True)).details:
+        note_findings(plan.details)
+        confirm("Shorten the delete delay?", yes=yes)
     report = run(validate_only=dry_run)
     if plan is None or plan.details != report.details:
         _show_losses(report)

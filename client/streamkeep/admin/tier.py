@@ -41,6 +41,12 @@ if TYPE_CHECKING:
     from streamkeep_common.seams.bucket import BucketOpener
 
 NOT_TIERED = Kind("not-tiered", Severity.WARNING, "{topic} could not be given tier=on: {why}")
+DELAY_SHORTENED = Kind(
+    "delay-shortened",
+    Severity.WARNING,
+    "the shorter delete delay also applies to the existing backups and deleted topics, so those that are "
+    "older can no longer be restored; `streamctl backup copy` keeps a backup beyond the delay",
+)
 
 
 class TierAdmin(ClusterAdmin):
@@ -72,6 +78,11 @@ class TierAdmin(ClusterAdmin):
             url=checked_bucket_url(url), delete_delay_ms=delete_delay_ms, is_moved=moved
         )
         report = TierReport()
+        if delete_delay_ms is not None and not lost:
+            before = await self._describe_tier((), all_topics=True)
+            has_restorable = before.store.last_backup_ms or before.deleted_folders
+            if has_restorable and delete_delay_ms < before.store.delete_delay_ms:
+                report.details.append(DELAY_SHORTENED())
         if lost:
             report.details += await self._lose(request, validate_only=validate_only, timeout_ms=timeout_ms)
         else:

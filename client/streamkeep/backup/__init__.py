@@ -2,7 +2,15 @@
 
 from streamkeep.backup.archive import Archive
 from streamkeep.backup.creating import create_backup
-from streamkeep.backup.reports import BackupError, BackupInfo, Progress, RestoreReport, Verification
+from streamkeep.backup.pruning import prune_copies
+from streamkeep.backup.reports import (
+    BackupError,
+    BackupInfo,
+    Progress,
+    PruneReport,
+    RestoreReport,
+    Verification,
+)
 from streamkeep.backup.restoring import restore_backup
 from streamkeep.backup.retention import apply_retention, preview_retention
 from streamkeep.backup.verifying import copy_backup, verify_backup
@@ -13,6 +21,7 @@ __all__ = [
     "BackupError",
     "BackupInfo",
     "Progress",
+    "PruneReport",
     "RestoreReport",
     "Verification",
     "apply_retention",
@@ -20,6 +29,7 @@ __all__ = [
     "create_backup",
     "open_bucket",
     "preview_retention",
+    "prune_copies",
     "restore_backup",
     "verify_backup",
 ]

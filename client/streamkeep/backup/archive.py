@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Container, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Container, Iterable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self, TypeVar
 
 from streamkeep.backup import findings, stored
 from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of, salvaged_pieces
-from streamkeep.backup.reports import BackupError, BackupInfo, Progress, UnreadableObjectError
+from streamkeep.backup.reports import BackupError, BackupInfo, NoBackupError, Progress, UnreadableObjectError
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.mirror.progress.points import partitions_of
 from streamkeep.topic_partition import TopicPartition
@@ -28,6 +28,7 @@ from streamkeep_common.seams.bucket import (
     BucketUnavailableError,
     ObjectDamagedError,
     ObjectMissingError,
+    StoredObject,
     is_object_name,
 )
 from streamkeep_common.seams.clock import Clock
@@ -38,15 +39,17 @@ from streamkeep_common.tier.manifests import Loaded, covered_by, load_manifest
 from streamkeep_common.tier.names import (
     BACKUPS_FOLDER,
     is_marker_name,
-    parse_manifest_name,
+    parse_delay_name,
+    parse_topic_folder,
     partition_folder,
     topic_folder_name,
 )
+from streamkeep_common.tier.sealing import unseal
 from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.records_pb2 import LogSegment
-from streamkeep_proto.v1.tier_pb2 import TierManifest
+from streamkeep_proto.v1.tier_pb2 import TierManifest, TierMarker
 
 AT_ONCE: Final = 4
 """How many objects are in memory at a time. Each takes up to three times its size of 64 MiB."""
@@ -74,7 +77,7 @@ class Archive:
         rng: random.Random | None = None,
     ) -> None:
         self.bucket = bucket
-        self._clock, self._rng = clock or RealClock(), rng or random.Random()  # noqa: S311 - for jitter
+        self.clock, self.rng = clock or RealClock(), rng or random.Random()  # noqa: S311 - for jitter
         self._retry_s = retry_ms / 1_000
 
     async def __aenter__(self) -> Self:
@@ -88,9 +91,9 @@ class Archive:
         try:
             if is_first:
                 return await call_with_retries(
-                    call, clock=self._clock, rng=self._rng, policy=_FIRST_RETRY, retriable=_is_outage
+                    call, clock=self.clock, rng=self.rng, policy=_FIRST_RETRY, retriable=_is_outage
                 )
-            return await ProgressDeadline(self._retry_s, self._clock).retry(call, self._rng, _is_outage)
+            return await ProgressDeadline(self._retry_s, self.clock).retry(call, self.rng, _is_outage)
         except (ObjectMissingError, ObjectDamagedError) as error:
             raise UnreadableObjectError(str(error)) from None
         except BucketError as error:
@@ -106,11 +109,7 @@ class Archive:
         if name is not None and at_ms is not None:
             raise ValueError("choose a backup either by its name or by a time")
         listed = [each for each in await self._listing() if name in (None, each.name)]
-        if len(folders := sorted({each.folder for each in listed})) > 1:
-            raise BackupError(
-                f"{self.bucket.url} has backups of several clusters: {' '.join(folders)}",
-                advice="Add one cluster's folder to the URL, or name a backup.",
-            )
+        self._only_folder(listed, "Add one cluster's folder to the URL, or name a backup.")
         partial_ones: list[Backup] = []
         async with aclosing(self._newest_first(listed, at_ms)) as backups:
             async for backup in backups:
@@ -123,24 +122,37 @@ class Archive:
                 partial_ones.append(backup)
         if not partial_ones:
             which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
-            raise BackupError(f"{self.bucket.url} has no backup{which}")
+            raise NoBackupError(f"{self.bucket.url} has no backup{which}")
         newest = partial_ones[0]
         lacking = listed_names(newest.stored.scope.left_out) or "topics that ACLs hid"
         newest.findings.append(findings.PARTIAL(item=newest.info.name, lacking=lacking))
         return newest
 
+    async def backups_folder(self) -> str | None:
+        """Return the cluster's folder that has backups, if any. Raises BackupError if several have."""
+        return self._only_folder(await self._listing(), "Add one cluster's folder to the URL.")
+
+    def _only_folder(self, listed: list[ListedBackup], advice: str) -> str | None:
+        if len(folders := sorted({each.folder for each in listed})) > 1:
+            raise BackupError(
+                f"{self.bucket.url} has backups of several clusters: {' '.join(folders)}", advice=advice
+            )
+        return next(iter(folders), None)
+
     async def has_whole_backup(self, folder: str) -> bool:
         """Return whether a cluster's folder has a backup that is not partial."""
-        async with aclosing(self._newest_first(await self._listing_of(folder + "/"), None)) as backups:
+        async with aclosing(self._newest_first(await self.backups_in(folder + "/"), None)) as backups:
             async for backup in backups:
                 if not backup.info.is_partial:
                     return True
         return False
 
-    async def _newest_first(self, listed: list[_Listed], at_ms: int | None) -> AsyncGenerator[Backup, None]:
+    async def _newest_first(
+        self, listed: list[ListedBackup], at_ms: int | None
+    ) -> AsyncGenerator[Backup, None]:
         seconds = {it.second_ms for it in listed if at_ms is None or it.second_ms <= at_ms}
         for second_ms in sorted(seconds, reverse=True):
-            backups = [await self._open(each) for each in listed if each.second_ms == second_ms]
+            backups = [await self.open(each) for each in listed if each.second_ms == second_ms]
             for backup in sorted(backups, key=lambda each: -each.info.time_ms):
                 if at_ms is None or backup.info.time_ms <= at_ms:
                     yield backup
@@ -152,60 +164,112 @@ class Archive:
         )
         return any(is_marker_name(each.name.removeprefix(folder)) for each in listing)
 
+    async def owner_of(self, folder: str) -> str:
+        """Return the id of the cluster that keeps its objects in this folder. Raises BackupError."""
+        for each in await self.objects_in(folder):
+            if is_marker_name(each.name.removeprefix(folder)):
+                with suppress(UnreadableObjectError, CorruptLogError):  # another may have replaced it
+                    data = await self.request(partial(self.bucket.get, each.name))
+                    return unseal(TierMarker, data, each.name).cluster_id
+        raise BackupError(
+            f"{self.bucket.url}/{folder} has no marker of a cluster, so its manifests may be incomplete",
+            advice="Restore one of its backups, or use the URL that `streamctl tier status` shows.",
+        )
+
+    async def objects_in(self, folder: str) -> list[StoredObject]:
+        return await self.request(partial(self.bucket.list_objects, folder.removesuffix("/")))
+
+    async def folders_in(self, folder: str) -> list[str]:
+        return await self.request(partial(self.bucket.list_folders, folder.removesuffix("/")))
+
+    async def cluster_folders(self) -> list[str]:
+        """Return the folders that may be a cluster's, or only "" if the bucket's URL names one."""
+        folders = await self.request(self.bucket.list_folders, is_first=True)
+        if any(map(parse_topic_folder, folders)):
+            return [""]
+        return [each + "/" for each in filter(is_object_name, folders)]
+
+    async def count_partitions(self, topic_folder: str) -> int:
+        """Return the number of a topic's partitions up to the last one that has uploaded."""
+        names = await self.folders_in(topic_folder)
+        return max((int(each) + 1 for each in names if _PARTITION.fullmatch(each)), default=0)
+
+    async def manifest(self, key: str) -> Loaded:
+        """Read a manifest and its bases. Raises UnreadableObjectError."""
+        url = f"{self.bucket.url}/"
+        try:
+            return await load_manifest(
+                lambda it: self.request(partial(self.bucket.get, it.removeprefix(url))), url + key
+            )
+        except CorruptLogError as error:
+            raise UnreadableObjectError(error.message) from None
+
     async def forget(self, folder: str, *, before_ms: int) -> None:
         """Delete a folder's backups that are older than `before_ms`. Their records are the brokers'."""
-        for each in await self._listing_of(folder + "/"):
+        for each in await self.backups_in(folder + "/"):
             if each.second_ms + 1_000 <= before_ms:
                 await self.request(partial(self.bucket.delete, each.folder + stored.key_of(each.name)))
 
-    async def _listing(self) -> list[_Listed]:
+    async def _listing(self) -> list[ListedBackup]:
         folders = await self.request(self.bucket.list_folders, is_first=True)
-        if BACKUPS_FOLDER in folders and (found := await self._listing_of("")):
+        if BACKUPS_FOLDER in folders and (found := await self.backups_in("")):
             return found
-        return [it for each in filter(is_object_name, folders) for it in await self._listing_of(each + "/")]
+        return [it for each in filter(is_object_name, folders) for it in await self.backups_in(each + "/")]
 
-    async def _listing_of(self, folder: str) -> list[_Listed]:
-        found = []
-        for each in await self.request(partial(self.bucket.list_objects, folder + BACKUPS_FOLDER)):
+    async def backups_in(self, folder: str) -> list[ListedBackup]:
+        """Return the backups in a cluster's folder, without reading them."""
+        found, listing = [], await self.objects_in(folder + BACKUPS_FOLDER)
+        notes = filter(None, (parse_delay_name(each.name.rpartition("/")[2]) for each in listing))
+        changed_ms, delay_ms = max(notes, default=(-1, 0))
+        for each in listing:
             name = each.name.rpartition("/")[2].removesuffix(stored.SUFFIX)
             if each.name == folder + stored.key_of(name) and (second_ms := stored.time_in(name)) is not None:
-                found.append(_Listed(folder, name, second_ms))
+                found.append(
+                    ListedBackup(folder, name, second_ms, delay_ms if second_ms <= changed_ms else None)
+                )
         return found
 
-    async def _open(self, listed: _Listed) -> Backup:
+    async def open(self, listed: ListedBackup) -> Backup:
+        """Read a backup's own object. Raises UnreadableObjectError."""
         key = listed.folder + stored.key_of(listed.name)
         try:
             backup = stored.decode(await self.request(partial(self.bucket.get, key)))
         except ValueError as error:
             raise UnreadableObjectError(f"object {self.bucket.url}/{key} cannot be used: {error}") from None
+        if listed.delay_ms is not None:
+            backup.expires_ms = min(backup.expires_ms, backup.point.time_ms + listed.delay_ms)
         return Backup(self, listed.folder, listed.name, backup)
 
     async def list_backups(self) -> list[BackupInfo]:
         """Return all backups, oldest first.
 
-        One whose manifests are gone, as after its expiry, has a `problem`. Its other objects are not checked.
+        One that lacks a manifest or an object has a `problem`. No checksums of records are checked.
         """
         found, listed = [], await self._listing()
-        manifests = {
-            folder: await self._manifests_in(folder) for folder in sorted({it.folder for it in listed})
-        }
-
-        async def describe(each: _Listed) -> None:
-            try:
-                backup = await self._open(each)
-            except UnreadableObjectError as error:
-                found.append(BackupInfo(each.name, each.second_ms, problem=error.message))
-            else:
-                found.append(replace(backup.info, problem=await backup.loss(manifests[each.folder])))
-
-        await in_parallel(describe, listed)
+        for folder in sorted({each.folder for each in listed}):
+            found += await self._describe(folder, [each for each in listed if each.folder == folder])
         return sorted(found, key=lambda each: (each.time_ms, each.name))
 
-    async def _manifests_in(self, folder: str) -> set[str]:
-        """Return the keys of the manifests in a cluster's folder."""
-        listing = await self.request(partial(self.bucket.list_objects, folder.removesuffix("/")))
-        keys = (each.name.removeprefix(folder) for each in listing)
-        return {each for each in keys if parse_manifest_name(each.rpartition("/")[2])}
+    async def _describe(self, folder: str, listed: list[ListedBackup]) -> list[BackupInfo]:
+        """A cluster's own backups are many and share their objects, so those between the oldest and the
+        newest have their manifests read only if one of these two has a problem.
+        """
+        sizes = {each.name.removeprefix(folder): each.size for each in await self.objects_in(folder)}
+        outer, found = (listed[0].second_ms, listed[-1].second_ms), list[BackupInfo]()
+
+        async def describe(each: ListedBackup, *, is_suspect: bool) -> None:
+            try:
+                backup = await self.open(each)
+            except UnreadableObjectError as error:
+                found.append(BackupInfo(each.name, each.second_ms, problem=error.message))
+                return
+            problem = await backup.loss(sizes, checks_objects=is_suspect or not backup.info.expires_ms)
+            found.append(replace(backup.info, problem=problem))
+
+        await in_parallel(partial(describe, is_suspect=True), [it for it in listed if it.second_ms in outer])
+        inner = [each for each in listed if each.second_ms not in outer]
+        await in_parallel(partial(describe, is_suspect=any(each.problem for each in found)), inner)
+        return found
 
 
 def _is_outage(error: BaseException) -> bool:
@@ -222,10 +286,14 @@ async def _compare_with_next(backup: Backup, older: AsyncGenerator[Backup, None]
             )
 
 
-class _Listed(NamedTuple):
+class ListedBackup(NamedTuple):
+    """What a listing shows of a backup."""
+
     folder: str
     name: str
     second_ms: int
+    delay_ms: int | None
+    """The cluster's delete delay, if that has changed since."""
 
 
 class Content(NamedTuple):
@@ -246,6 +314,8 @@ class Backup:
         self.findings: list[Finding] = []
         """What to know about why `Archive.find` has chosen it."""
         self.folder = folder
+        self.topic_ids = {each.topic: each.topic_id for each in backup.point.topics}
+        self.is_stored = True
         self._archive = archive
         self._topics = {
             it.topic: (it.topic_id, saved)
@@ -267,16 +337,28 @@ class Backup:
         name = self._topics[partition.topic][1].pointers[partition.partition].manifest
         return name and f"{self._folder_of(partition)}/{name}"
 
-    async def loss(self, listed: Container[str]) -> str:
-        """Return a message if one of the manifests is gone. Those that are `listed` are known to exist."""
-        for partition in self.partitions:
-            if (key := self.manifest_name(partition)) and key not in listed:
-                try:
-                    await self.pieces(partition)  # The listing may lag.
-                except UnreadableObjectError as error:
-                    why = "has expired or is damaged" if self.info.expires_ms else "is damaged"
-                    return f"backup {self.info.name} {why}: {error.message}"
+    async def loss(self, sizes: Mapping[str, int], *, checks_objects: bool) -> str:
+        """Say if a manifest is gone or, with `checks_objects`, an object. `sizes` is a listing."""
+
+        async def check(partition: TopicPartition) -> None:
+            if checks_objects or self.manifest_name(partition) not in sizes:
+                await self.check_present(await self.pieces(partition), sizes)
+
+        try:
+            await in_parallel(check, self.partitions)
+        except UnreadableObjectError as error:
+            why = "has expired or is damaged" if self.info.expires_ms else "is damaged"
+            return f"backup {self.info.name} {why}: {error.message}"
         return ""
+
+    async def check_present(self, pieces: Iterable[Piece], sizes: Mapping[str, int]) -> None:
+        """Raise UnreadableObjectError for an object that is missing or short. `sizes` is a listing."""
+        for piece in (each for each in pieces if sizes.get(each.name, 0) < each.size_bytes):
+            last_byte = self.folder + piece.name, piece.size_bytes - 1, piece.size_bytes
+            try:  # The listing may lag.
+                await self._archive.request(partial(self._archive.bucket.get_range, *last_byte))
+            except UnreadableObjectError as error:
+                raise piece.error(error.message) from None
 
     async def pieces(self, partition: TopicPartition, *, may_lack_manifest: bool = False) -> list[Piece]:
         """Return the objects with the partition's records, in order. Raises BackupError if they do not match
@@ -298,6 +380,8 @@ class Backup:
                 error.message
             )
             failure.advice = "Put the manifest back, or restore with --skip-missing, which finds the objects."
+            if self.info.expires_ms:
+                failure.advice += " If the backup has expired, try --topic with --from-manifests."
             raise failure from None
         return pieces_of(partition, self._folder_of(partition), manifest, point)
 
@@ -336,8 +420,7 @@ class Backup:
         async def grow(number: int) -> None:
             point, saved = backup.point.topics[number], backup.topics[number]
             folder = self.folder + topic_folder_name(point.topic, point.topic_id)
-            names = await archive.request(partial(archive.bucket.list_folders, folder))
-            count = max((int(each) + 1 for each in names if _PARTITION.fullmatch(each)), default=0)
+            count = await archive.count_partitions(folder)
             while len(point.partitions) < count:
                 point.partitions.add()
                 saved.pointers.add()
@@ -395,12 +478,7 @@ class Backup:
             raise piece.error(error.message) from None
 
     async def _manifest(self, key: str) -> Loaded:
-        try:
-            return await load_manifest(
-                lambda it: self.get(it.removeprefix(f"{self.url}/")), f"{self.url}/{key}"
-            )
-        except CorruptLogError as error:
-            raise UnreadableObjectError(error.message) from None
+        return await self._archive.manifest(self.folder + key)
 
     def _folder_of(self, partition: TopicPartition) -> str:
         topic_id = self._topics[partition.topic][0]

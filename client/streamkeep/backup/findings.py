@@ -30,6 +30,64 @@ COPY_READABLE: Final = Kind(
     "users of this machine who cannot read the original may read the records and ACLs in {item}; "
     "`chmod go=` on that folder keeps them out",
 )
+COPY_DAMAGED: Final = Kind("copy-damaged", _WARNING, "the copy {item} stays, but is damaged: {why}")
+COPY_RUNNING: Final = Kind("copy-running", _NOTICE, "{items} stay, because they are being copied again")
+LAST_COPY: Final = Kind(
+    "last-copy", _WARNING, "only the copies that are removed have {topics}, or earlier topics of those names"
+)
+OBJECTS_SPARED: Final = Kind(
+    "objects-spared",
+    _NOTICE,
+    "{total} objects stay, because an unfinished copy may need them; a prune after seven days deletes those "
+    "that no copy has by then",
+)
+NAME_REUSED: Final = Kind(
+    "name-reused",
+    _WARNING,
+    "several topics had the name {topic}, and this restores the one with the id {item} ({what})",
+)
+NAMESAKE: Final = Kind(
+    "namesake",
+    _WARNING,
+    "another topic named {topic} is not restored ({what}); choose it with --topic {topic} --topic-id {item}",
+)
+EARLIER_BACKUP: Final = Kind(
+    "earlier-backup",
+    _WARNING,
+    "the newer backups lack {topics}, so this takes {item}; --latest adds what was uploaded after it",
+)
+FROM_MANIFESTS: Final = Kind(
+    "from-manifests",
+    _WARNING,
+    "this restores {topics} from manifests, without a backup: records that were not uploaded are missing, "
+    "deleted or erased records may come back, transactions across partitions may be incomplete, and groups "
+    "and queues get no offsets",
+)
+SETTINGS_LOST: Final = Kind(
+    "settings-lost",
+    _WARNING,
+    "manifests have no settings, so the retention of {topics} is held; correct the settings, and then run "
+    "`streamctl backup apply-retention`",
+)
+PARTITIONS_UNKNOWN: Final = Kind(
+    "partitions-unknown",
+    _WARNING,
+    "the partition count of {topic} becomes {total}; if it had more partitions that uploaded nothing, add "
+    "them before producers start, or keys move to other partitions",
+)
+NOT_UPLOADED: Final = Kind("not-uploaded", _WARNING, "{partitions} have no manifest, and stay empty")
+OBJECTS_UNLISTED: Final = Kind(
+    "objects-unlisted",
+    _WARNING,
+    "the last objects of {partitions} are left out, because their upload did not finish or their manifest is "
+    "lost",
+)
+COMMIT_NOT_UPLOADED: Final = Kind(
+    "commit-not-uploaded",
+    _WARNING,
+    "committed transactions whose end was not uploaded are aborted, so only read_uncommitted consumers get "
+    "their records: {ranges}",
+)
 OBJECT_SKIPPED: Final = Kind("object-skipped", _WARNING, "{why}")
 LATEST: Final = Kind(
     "latest-records",
@@ -86,8 +144,8 @@ COMPACTION_RESUMES: Final = Kind(
 STAYS_UNLIMITED: Final = Kind(
     "stays-unlimited",
     _WARNING,
-    "{topics} have had no limit since the rebuild, so they go on keeping every record, without a notice; set "
-    "their retention or their cleanup policy",
+    "{topics} have had no limit since their settings were lost, so they go on keeping every record, without "
+    "a notice; set their retention or their cleanup policy",
 )
 DELETION_UNKNOWN: Final = Kind("deletion-unknown", _WARNING, "it is unknown what {topics} will delete: {why}")
 SETTING_LEFT: Final = Kind(

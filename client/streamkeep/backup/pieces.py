@@ -62,7 +62,7 @@ def pieces_of(
         raise MismatchError(
             f"manifest {folder}/{manifest.name} does not match the backup of {partition}: {why}"
         )
-    return _pieces(partition, folder, manifest, point)
+    return listed_pieces(partition, folder, manifest, point)
 
 
 def salvaged_pieces(
@@ -73,12 +73,15 @@ def salvaged_pieces(
     lost = [
         Piece(partition, folder, None, it.start, it.stop, problem) for it in gaps(salvaged.objects, offsets)
     ]
-    return sorted(_pieces(partition, folder, salvaged, point) + lost, key=lambda each: each.start_offset)
+    return sorted(
+        listed_pieces(partition, folder, salvaged, point) + lost, key=lambda each: each.start_offset
+    )
 
 
-def _pieces(
+def listed_pieces(
     partition: TopicPartition, folder: str, manifest: TierManifest, point: PartitionPoint
 ) -> list[Piece]:
+    """Like `pieces_of`, without comparing the manifest with `point`."""
     return [
         Piece(
             partition, f"{folder}/{each.name}", each, each.base_offset, min(each.end_offset, point.end_offset)

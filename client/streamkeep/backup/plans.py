@@ -32,17 +32,12 @@ def link_name(backup: BackupInfo, *, latest: bool) -> str:
     return RESTORE_LINK_PREFIX + backup.name.replace(":", "") + ("-latest" if latest else "")
 
 
-def new_names(backup: BackupInfo, topics: Collection[str], rename_to: str | None) -> dict[str, str]:
-    """Return the name in the backup of each topic to restore, by its name in the cluster."""
+def new_names(topics: Collection[str], rename_to: str | None) -> dict[str, str]:
+    """Return the name in the backup of each of these topics, by its name in the cluster."""
     if isinstance(topics, str):
         raise TypeError("topics must be a collection of names, not one string")
-    if unknown := set(topics).difference(backup.topics):
-        raise BackupError(
-            f"backup {backup.name} does not have {listed(unknown)}",
-            advice="If the topic was deleted, choose an earlier backup with --at.",
-        )
     if rename_to is None:
-        return {each: each for each in topics or backup.topics}
+        return {each: each for each in topics}
     if len(topics) != 1:
         raise ValueError("a new name needs exactly one topic")
     check_topic_name(rename_to)

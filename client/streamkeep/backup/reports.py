@@ -22,6 +22,10 @@ class BackupError(StreamkeepError):
     advice = "`streamctl backup list` shows the backups, and `streamctl backup verify` checks one."
 
 
+class NoBackupError(BackupError):
+    """Raised if a bucket has no backup, or none of the given name or age."""
+
+
 class UnreadableObjectError(BackupError):
     """Raised for an object that is missing or damaged, as opposed to a bucket that does not answer."""
 
@@ -44,7 +48,7 @@ class BackupInfo:
     warnings: list[str] = field(default_factory=list)
     problem: str = ""
     expires_ms: int | None = None
-    """From when the brokers may delete its objects, by the delete delay at its creation. None for a copy."""
+    """From when the brokers may delete its objects, by the delete delay. None for a copy."""
     is_partial: bool = False
     """Whether it lacks topics of its cluster, because they were not selected or ACLs hid them."""
 
@@ -79,3 +83,17 @@ class RestoreReport:
     warnings: list[str] = field(default_factory=list)
     details: list[Finding] = field(default_factory=list)
     """The warnings and notices as data."""
+    is_from_manifests: bool = False
+    """Whether no backup is used. `backup` then describes the topics' uploads, under an unlisted name."""
+
+
+@dataclass(frozen=True, slots=True)
+class PruneReport:
+    """What a prune has done or, in a dry run, would do. Copies are listed oldest first."""
+
+    removed: list[BackupInfo] = field(default_factory=list)
+    kept: list[BackupInfo] = field(default_factory=list)
+    objects: int = 0
+    """How many objects of records and manifests are deleted."""
+    size_bytes: int = 0
+    details: list[Finding] = field(default_factory=list)

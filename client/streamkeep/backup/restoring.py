@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
+from uuid import UUID
 
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.backup import findings, groups, plans, tiers, units
 from streamkeep.backup import topics as mirrors
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
+from streamkeep.backup.choosing import Choice, choose_backup
 from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
@@ -35,7 +37,7 @@ from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.tier.leases import is_leased
 from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
+from streamkeep_proto.v1.metadata_pb2 import HOLD_RESTORE, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 
 Pieces = Mapping[TopicPartition, list[Piece]]
 
@@ -47,6 +49,8 @@ async def restore_backup(
     *,
     at_ms: int | None = None,
     topics: Collection[str] = (),
+    topic_id: UUID | str | None = None,
+    from_manifests: bool = False,
     rename_to: str | None = None,
     latest: bool = False,
     skip_missing: bool = False,
@@ -61,16 +65,32 @@ async def restore_backup(
     after the backup, and may divide transactions. New records begin `skip` offsets after the restored ones.
     The topics' retention stays suspended until `apply_retention`.
 
+    If the newest backup lacks the `topics`, they come from the newest that has them. If none has, or with
+    `from_manifests`, they come from their uploads, without settings and groups. The report names the other
+    topics that had the same name, and `topic_id` chooses among them.
+
     Raises BackupError, before any change, if a topic has records already, if one of the groups is running, or
     if an object is missing and `skip_missing` is false. An interrupted call can be repeated. It never writes
     to the archive.
     """
     if not 0 <= skip <= MAX_SKIP:
         raise ValueError(f"skip must be from 0 to {MAX_SKIP}, not {skip}")
-    backup = await archive.find(name, at_ms=at_ms, topics=topics)
-    names = plans.new_names(backup.info, topics, rename_to)
+    names = plans.new_names(topics, rename_to)
+    choice = Choice(
+        name=name,
+        at_ms=at_ms,
+        topics=topics,
+        topic_id=None if topic_id is None else UUID(str(topic_id)).bytes,
+        from_manifests=from_manifests,
+        skip_missing=skip_missing,
+    )
+    existing = await describe_topics(client, lambda each: each.name in names) if names else {}
+    backup = await choose_backup(archive, choice, {names[new]: each for new, each in existing.items()})
+    names, latest = names or {each: each for each in backup.info.topics}, latest and backup.is_stored
     noted = [findings.NOTED_AT_CREATION(what=each) for each in backup.info.warnings]
-    report = RestoreReport(backup.info, details=[*backup.findings, *noted])
+    report = RestoreReport(
+        backup.info, details=[*backup.findings, *noted], is_from_manifests=not backup.is_stored
+    )
     if latest:
         backup, grown = await backup.with_added_partitions(set(names.values()))
         report.details += (findings.GROWN(topic=topic, total=total) for topic, total in grown.items())
@@ -138,6 +158,8 @@ class _Restore:
             starts[each.topic][each.partition] = pieces[each][0].start_offset
         for name, source in names.items():
             new = plans.new_topic(stored, source, name, self._link, starts=starts[name])
+            if report.is_from_manifests:
+                new.deletion_hold.cause = HOLD_RESTORE
             self._wanted[name] = new if is_tiered else plans.without_tier(new)
         copies = await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
         level = (await admin_of(client).describe_cluster()).feature_level

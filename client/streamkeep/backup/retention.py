@@ -26,7 +26,7 @@ from streamkeep_common.settings.topic import DELETE, retained_for
 from streamkeep_common.share_groups import share_queue_name
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, TOPIC_WRITABLE, DeletionHold
+from streamkeep_proto.v1.metadata_pb2 import HOLD_REBUILD, HOLD_RESTORE, TOPIC_WRITABLE, DeletionHold
 
 
 async def apply_retention(
@@ -59,7 +59,7 @@ async def preview_retention(
     ]
     if keep:
         return found
-    found += (findings.STAYS_UNLIMITED(topic=each.name) for each in held if _is_as_rebuilt(each))
+    found += (findings.STAYS_UNLIMITED(topic=each.name) for each in held if _lacks_settings(each))
     expired: dict[str, list[Finding]] = {each.name: [] for each in held}
 
     async def look_up(topic: TopicInfo) -> None:
@@ -96,9 +96,10 @@ def _limits(topic: TopicInfo) -> dict[str, str]:
     return {name: values[name] if deletes else unlimited for name, unlimited in KEEP_EVERYTHING.items()}
 
 
-def _is_as_rebuilt(topic: TopicInfo) -> bool:
+def _lacks_settings(topic: TopicInfo) -> bool:
     is_unlimited = _limits(topic) == KEEP_EVERYTHING and settings_in(topic)["cleanup_policy"] == DELETE
-    return is_unlimited and topic.deletion_hold.cause == HOLD_REBUILD
+    is_from_manifests = hold_of(topic) == DeletionHold(cause=HOLD_RESTORE)  # A backup would give it limits.
+    return is_unlimited and (is_from_manifests or topic.deletion_hold.cause == HOLD_REBUILD)
 
 
 def _ending(topic: TopicInfo, *, keep: bool) -> AlterTopicSettings:

@@ -32,7 +32,15 @@ _NAME: Final = re.compile(r"([0-9T:-]{19}Z)-[0-9a-f]{16}")
 
 
 def new_name(time_ms: int, rng: random.Random) -> str:
-    return f"{datetime.fromtimestamp(time_ms // 1_000, UTC).strftime(_TIME)}-{rng.randbytes(8).hex()}"
+    return name_of(time_ms, rng.randbytes(8))
+
+
+def name_of(time_ms: int, token: bytes) -> str:
+    return f"{time_text(time_ms)}-{token.hex()}"
+
+
+def time_text(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms // 1_000, UTC).strftime(_TIME)
 
 
 def key_of(name: str) -> str:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 from streamkeep.backup import stored
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
+from streamkeep.backup.claims import claimed
 from streamkeep.backup.findings import COPY_READABLE
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, UnreadableObjectError, Verification, no_progress
@@ -58,14 +61,42 @@ async def copy_backup(
     """
     backup = await archive.find(name, topics=())
     copy = await _copy_of(backup, destination)
-    pieces: list[Piece] = []
+    pieces: dict[TopicPartition, list[Piece]] = {}
+    manifests: list[str] = []
+
+    async def survey(partition: TopicPartition) -> None:
+        pieces[partition] = await backup.pieces(partition)
+        manifests.extend(await backup.manifest_keys(partition))
+
+    async def copy_manifest(key: str) -> None:
+        await copy.put(key, await backup.get(key))
+
+    await in_parallel(survey, backup.partitions)
+    objects = [each.name for own in pieces.values() for each in own]
+    keys = [stored.key_of(copy.info.name), *manifests, *objects]
+    is_in_own_folder = copy.info.expires_ms is not None  # which is never pruned
+    async with nullcontext() if is_in_own_folder else claimed(destination, copy.folder, copy.info.name, keys):
+        await in_parallel(copy_manifest, manifests)
+        await _copy_objects(backup, copy, pieces, recheck=recheck, progress=progress)
+        await copy.store()
+    details = list(backup.findings)
+    if (folder := folder_of(copy.url)) and not await is_as_private(folder_of(backup.url), folder):
+        details.append(COPY_READABLE(item=folder))
+    return Verification(copy.info, len(objects), [], details)
+
+
+async def _copy_objects(
+    backup: Backup,
+    copy: Backup,
+    pieces: dict[TopicPartition, list[Piece]],
+    *,
+    recheck: bool,
+    progress: Progress,
+) -> None:
     due: list[Piece] = []
 
-    async def copy_manifest(partition: TopicPartition) -> None:
-        pieces.extend(own := await backup.pieces(partition))
-        due.extend(own if recheck else await copy.unlisted(partition, own))
-        for manifest in await backup.manifest_keys(partition):
-            await copy.put(manifest, await backup.get(manifest))
+    async def select(partition: TopicPartition) -> None:
+        due.extend(pieces[partition] if recheck else await copy.unlisted(partition, pieces[partition]))
 
     async def copy_piece(piece: Piece) -> None:
         try:
@@ -74,14 +105,14 @@ async def copy_backup(
             await copy.put(piece.name, (await backup.read(piece)).data)
         meter.add(piece.size_bytes)
 
-    await in_parallel(copy_manifest, backup.partitions)
+    async def confirm(partition: TopicPartition) -> None:
+        for absence in await copy.absences(partition, pieces[partition]):
+            raise BackupError(f"an object was deleted during the copy: {absence}", advice="Run it again.")
+
+    await in_parallel(select, pieces)
     meter = Meter(sum(each.size_bytes for each in due), progress)
     await in_parallel(copy_piece, due)
-    await copy.store()
-    details = list(backup.findings)
-    if (folder := folder_of(copy.url)) and not await is_as_private(folder_of(backup.url), folder):
-        details.append(COPY_READABLE(item=folder))
-    return Verification(copy.info, len(pieces), [], details)
+    await in_parallel(confirm, pieces)
 
 
 async def _copy_of(backup: Backup, destination: Archive) -> Backup:

@@ -16,7 +16,9 @@ _OBJECT: Final = re.compile(r"(?a)\d{20}-(\d{1,19})-[0-9a-f]{16}\.log")
 _TOKEN: Final = re.compile(r"[0-9a-f]{16}")
 _MANIFEST: Final = re.compile(r"(?a)(\d{1,19})-([0-9a-f]{16})-([0-9a-f]{16})-(\d{1,19})\.manifest")
 _MARKER: Final = re.compile(r"[0-9a-f]{16}\.marker")
-_LONGEST_TOPIC: Final = 200
+_TOPIC_FOLDER: Final = re.compile(r"(.+)-([0-9a-f]{32})")
+_DELAY: Final = re.compile(r"(?a)(\d{1,15})-(\d{1,15})\.delay")
+LONGEST_TOPIC: Final = 200
 """File systems allow 255 bytes in a name."""
 
 
@@ -46,7 +48,24 @@ def is_token(text: str) -> bool:
 def topic_folder_name(topic: str, topic_id: bytes) -> str:
     """Return the name of a topic's folder in the cluster's folder."""
     # A recreated topic may have the same first eight bytes in its id, so the name has all 16.
-    return f"{topic[:_LONGEST_TOPIC]}-{topic_id.hex()}"
+    return f"{topic[:LONGEST_TOPIC]}-{topic_id.hex()}"
+
+
+def parse_topic_folder(name: str) -> tuple[str, bytes] | None:
+    """Return the topic's name, which may be cut short, and its id, or None if this is another folder."""
+    match = _TOPIC_FOLDER.fullmatch(name)
+    return None if match is None else (match[1], bytes.fromhex(match[2]))
+
+
+def delay_name(changed_ms: int, delay_ms: int) -> str:
+    """Return the name of the empty object beside the backups that records a new delete delay."""
+    return f"{changed_ms}-{delay_ms}.delay"
+
+
+def parse_delay_name(name: str) -> tuple[int, int] | None:
+    """Return the arguments of `delay_name`, or None for any other name."""
+    match = _DELAY.fullmatch(name)
+    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def partition_folder(cluster_folder: str, topic: str, topic_id: bytes, partition: int) -> str:
