@@ -166,6 +166,7 @@ class Settlement(_message.Message):
     REJECTED_FIELD_NUMBER: _builtins.int
     EXHAUSTED_FIELD_NUMBER: _builtins.int
     RELEASE_DUE_TIMES_MS_FIELD_NUMBER: _builtins.int
+    PAUSE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     @_builtins.property
@@ -212,6 +213,10 @@ class Settlement(_message.Message):
         A host whose clock is ahead of the member's stores this time. Hosts of 0.6.0 and earlier ignore it.
         """
 
+    @_builtins.property
+    def pause(self) -> Global___QueuePause:
+        """Asks the host to lease nothing for a while. It is ignored below the feature level of paces."""
+
     def __init__(
         self,
         *,
@@ -226,14 +231,73 @@ class Settlement(_message.Message):
         rejected: Global___OffsetRanges | None = ...,
         exhausted: Global___OffsetRanges | None = ...,
         release_due_times_ms: _abc.Iterable[_builtins.int] | None = ...,
+        pause: Global___QueuePause | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "pause", b"pause", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Settlement: _TypeAlias = Settlement  # noqa: Y015
+
+@_typing.final
+class QueuePause(_message.Message):
+    """A handler's request to pause its queue. It never shortens a pause."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOBS_FIELD_NUMBER: _builtins.int
+    DURATION_MS_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    duration_ms: _builtins.int
+    """The length of the pause in ms, at most an hour."""
+    reason: _builtins.str
+    """The handler's explanation for operators, of at most 200 characters."""
+    @_builtins.property
+    def jobs(self) -> Global___OffsetRanges:
+        """The records of `released` whose handlers asked for it. The request is ignored unless the member holds one."""
+
+    def __init__(
+        self,
+        *,
+        jobs: Global___OffsetRanges | None = ...,
+        duration_ms: _builtins.int = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["jobs", b"jobs"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration_ms", b"duration_ms", "jobs", b"jobs", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueuePause: _TypeAlias = QueuePause  # noqa: Y015
+
+@_typing.final
+class QueueRate(_message.Message):
+    """A limit on the records that a queue leases."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOBS_FIELD_NUMBER: _builtins.int
+    PERIOD_MS_FIELD_NUMBER: _builtins.int
+    jobs: _builtins.int
+    """The number of records in each period, at most a million; 0 = no limit."""
+    period_ms: _builtins.int
+    """The period in ms, from a second to a day."""
+    def __init__(
+        self,
+        *,
+        jobs: _builtins.int = ...,
+        period_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["jobs", b"jobs", "period_ms", b"period_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueRate: _TypeAlias = QueueRate  # noqa: Y015
 
 @_typing.final
 class QueueRequest(_message.Message):
@@ -386,10 +450,11 @@ class AlterQueueRequest(_message.Message):
     RESTORE_FIELD_NUMBER: _builtins.int
     REDEFINE_FIELD_NUMBER: _builtins.int
     REWIND_FIELD_NUMBER: _builtins.int
+    RATE_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     paused: _builtins.bool
-    """True stops new leases, and false resumes them."""
+    """True stops new leases, and false resumes them, also after a handler's pause."""
     @_builtins.property
     def create(self) -> Global___CreateQueue:
         """Creates the queue. Succeeds without effect if it exists with the same definition."""
@@ -418,6 +483,10 @@ class AlterQueueRequest(_message.Message):
         GROUP_NOT_EMPTY if the queue has members. Hosts of 0.6.0 and earlier refuse it.
         """
 
+    @_builtins.property
+    def rate(self) -> Global___QueueRate:
+        """Sets or removes the queue's rate. Requires the feature level of paces."""
+
     def __init__(
         self,
         *,
@@ -429,12 +498,13 @@ class AlterQueueRequest(_message.Message):
         restore: Global___RestoreQueue | None = ...,
         redefine: Global___JoinQueue | None = ...,
         rewind: Global___QueueOffsets | None = ...,
+        rate: Global___QueueRate | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "rate", b"rate", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "rate", b"rate", "redefine", b"redefine", "redrive", b"redrive", "restore", b"restore", "rewind", b"rewind"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore", "redefine", "rewind"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore", "redefine", "rewind", "rate"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
@@ -496,6 +566,7 @@ class CreateQueue(_message.Message):
 
     QUEUE_FIELD_NUMBER: _builtins.int
     START_OFFSETS_FIELD_NUMBER: _builtins.int
+    RATE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def queue(self) -> Global___JoinQueue:
         """Its definition and topic."""
@@ -504,15 +575,20 @@ class CreateQueue(_message.Message):
     def start_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The first offset to deliver in each partition, by partition number. Other partitions start at the log start."""
 
+    @_builtins.property
+    def rate(self) -> Global___QueueRate:
+        """If present, the queue gets this rate, even if it exists. Requires the feature level of paces."""
+
     def __init__(
         self,
         *,
         queue: Global___JoinQueue | None = ...,
         start_offsets: _abc.Iterable[_builtins.int] | None = ...,
+        rate: Global___QueueRate | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "rate", b"rate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "start_offsets", b"start_offsets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "rate", b"rate", "start_offsets", b"start_offsets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -794,6 +870,8 @@ class QueueInfo(_message.Message):
     OVERDUE_FIELD_NUMBER: _builtins.int
     OVERDUE_MS_FIELD_NUMBER: _builtins.int
     AWAITING_BUCKET_FIELD_NUMBER: _builtins.int
+    PACE_FIELD_NUMBER: _builtins.int
+    LETTERS_START_OFFSET_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -846,6 +924,10 @@ class QueueInfo(_message.Message):
     """How long ago the earliest of those times was, in ms. After a change of host, it may be too low."""
     awaiting_bucket: _builtins.int
     """The part of `overdue` that is only in the bucket, while reading from there fails or takes over 5 s."""
+    letters_start_offset: _builtins.int
+    """The offset in the dead-letter topic below which the queue has finished its dead letters. Absent if the queue has
+    not seen that topic, and from hosts of 0.6.0 and earlier.
+    """
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created, or last redefined."""
@@ -874,6 +956,12 @@ class QueueInfo(_message.Message):
     def outcomes(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """The number of records with each outcome, such as `acknowledged`, `retried` or `dead`, since this broker began
         hosting the queue. Hosts before feature level 20 may leave this empty.
+        """
+
+    @_builtins.property
+    def pace(self) -> Global___QueuePaceInfo:
+        """Present if the queue has a rate, or handlers are pausing it. `active` then leaves out the records for which more
+        workers would be of no use, but is at least 1 while any are held back.
         """
 
     def __init__(
@@ -909,10 +997,12 @@ class QueueInfo(_message.Message):
         overdue: _builtins.int | None = ...,
         overdue_ms: _builtins.int = ...,
         awaiting_bucket: _builtins.int = ...,
+        pace: Global___QueuePaceInfo | None = ...,
+        letters_start_offset: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest", "overdue", b"overdue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_letters_start_offset", b"_letters_start_offset", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "letters_start_offset", b"letters_start_offset", "oldest", b"oldest", "overdue", b"overdue", "pace", b"pace"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "awaiting_bucket", b"awaiting_bucket", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "overdue", b"overdue", "overdue_ms", b"overdue_ms", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_letters_start_offset", b"_letters_start_offset", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "awaiting_bucket", b"awaiting_bucket", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "letters_start_offset", b"letters_start_offset", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "overdue", b"overdue", "overdue_ms", b"overdue_ms", "pace", b"pace", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
@@ -920,6 +1010,8 @@ class QueueInfo(_message.Message):
     _WhichOneofArgType__active: _TypeAlias = _typing.Literal["_active", b"_active"]  # noqa: Y015
     _WhichOneofReturnType__discarded: _TypeAlias = _typing.Literal["discarded"]  # noqa: Y015
     _WhichOneofArgType__discarded: _TypeAlias = _typing.Literal["_discarded", b"_discarded"]  # noqa: Y015
+    _WhichOneofReturnType__letters_start_offset: _TypeAlias = _typing.Literal["letters_start_offset"]  # noqa: Y015
+    _WhichOneofArgType__letters_start_offset: _TypeAlias = _typing.Literal["_letters_start_offset", b"_letters_start_offset"]  # noqa: Y015
     _WhichOneofReturnType__overdue: _TypeAlias = _typing.Literal["overdue"]  # noqa: Y015
     _WhichOneofArgType__overdue: _TypeAlias = _typing.Literal["_overdue", b"_overdue"]  # noqa: Y015
     @_typing.overload
@@ -929,9 +1021,51 @@ class QueueInfo(_message.Message):
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__discarded) -> _WhichOneofReturnType__discarded | None: ...
     @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__letters_start_offset) -> _WhichOneofReturnType__letters_start_offset | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__overdue) -> _WhichOneofReturnType__overdue | None: ...
 
 Global___QueueInfo: _TypeAlias = QueueInfo  # noqa: Y015
+
+@_typing.final
+class QueuePaceInfo(_message.Message):
+    """How a rate, or a handler's pause, affects a queue."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RATE_FIELD_NUMBER: _builtins.int
+    PAUSED_FOR_MS_FIELD_NUMBER: _builtins.int
+    PAUSING_MS_FIELD_NUMBER: _builtins.int
+    PAUSE_REASON_FIELD_NUMBER: _builtins.int
+    HELD_BACK_FIELD_NUMBER: _builtins.int
+    paused_for_ms: _builtins.int
+    """What remains of a handler's pause, in ms; 0 = none."""
+    pausing_ms: _builtins.int
+    """For how long handlers have been pausing the queue, once or again and again, in ms; 0 = they are not."""
+    pause_reason: _builtins.str
+    """The reason of the last pause, if `pausing_ms` is set."""
+    held_back: _builtins.int
+    """The number of due or unread records that wait because of the rate or the pauses, and not for a worker."""
+    @_builtins.property
+    def rate(self) -> Global___QueueRate:
+        """Absent if the queue has none."""
+
+    def __init__(
+        self,
+        *,
+        rate: Global___QueueRate | None = ...,
+        paused_for_ms: _builtins.int = ...,
+        pausing_ms: _builtins.int = ...,
+        pause_reason: _builtins.str = ...,
+        held_back: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["rate", b"rate"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_back", b"held_back", "pause_reason", b"pause_reason", "paused_for_ms", b"paused_for_ms", "pausing_ms", b"pausing_ms", "rate", b"rate"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueuePaceInfo: _TypeAlias = QueuePaceInfo  # noqa: Y015
 
 @_typing.final
 class QueuePartitionInfo(_message.Message):
@@ -1092,6 +1226,7 @@ class QueueChange(_message.Message):
     WORKED_IN_MIRROR_FIELD_NUMBER: _builtins.int
     LETTERS_FIELD_NUMBER: _builtins.int
     SPANS_FIELD_NUMBER: _builtins.int
+    PACE_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic to which the offsets refer; empty while the topic does not exist."""
     dead_letters_id: _builtins.bytes
@@ -1179,6 +1314,10 @@ class QueueChange(_message.Message):
     def spans(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueSpan]:
         """The spans that have changed. Requires the feature level of schedules."""
 
+    @_builtins.property
+    def pace(self) -> Global___QueuePace:
+        """Absent unless the queue has a rate or a recent pause. Requires the feature level of paces."""
+
     def __init__(
         self,
         *,
@@ -1207,16 +1346,65 @@ class QueueChange(_message.Message):
         worked_in_mirror: _builtins.int = ...,
         letters: _builtins.int = ...,
         spans: _abc.Iterable[Global___QueueSpan] | None = ...,
+        pace: Global___QueuePace | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "blocked", b"blocked"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "blocked", b"blocked", "pace", b"pace"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "letters", b"letters", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "spans", b"spans", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "letters", b"letters", "losses", b"losses", "pace", b"pace", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "spans", b"spans", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked: _TypeAlias = _typing.Literal["blocked"]  # noqa: Y015
     _WhichOneofArgType__blocked: _TypeAlias = _typing.Literal["_blocked", b"_blocked"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__blocked) -> _WhichOneofReturnType__blocked | None: ...
 
 Global___QueueChange: _TypeAlias = QueueChange  # noqa: Y015
+
+@_typing.final
+class QueuePace(_message.Message):
+    """A queue's rate, and the last pause that a handler asked for. Times count from 1970-01-01 UTC."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RATE_FIELD_NUMBER: _builtins.int
+    USED_UNTIL_US_FIELD_NUMBER: _builtins.int
+    PAUSED_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    PAUSE_MS_FIELD_NUMBER: _builtins.int
+    PAUSE_REASON_FIELD_NUMBER: _builtins.int
+    PAUSING_SINCE_MS_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    used_until_us: _builtins.int
+    """The time in microseconds up to which leases have used the rate."""
+    paused_until_ms: _builtins.int
+    """When the pause ends, in ms; 0 = there is no recent pause, and the following fields are unset."""
+    pause_ms: _builtins.int
+    """Its length in ms, beyond which a clock that is set back cannot prolong it."""
+    pause_reason: _builtins.str
+    """As in QueuePause."""
+    pausing_since_ms: _builtins.int
+    """When the series of pauses began to which it belongs, in ms."""
+    acknowledged: _builtins.int
+    """`QueueChange.acknowledged` when the pause began."""
+    @_builtins.property
+    def rate(self) -> Global___QueueRate:
+        """Absent if the queue has none."""
+
+    def __init__(
+        self,
+        *,
+        rate: Global___QueueRate | None = ...,
+        used_until_us: _builtins.int = ...,
+        paused_until_ms: _builtins.int = ...,
+        pause_ms: _builtins.int = ...,
+        pause_reason: _builtins.str = ...,
+        pausing_since_ms: _builtins.int = ...,
+        acknowledged: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["rate", b"rate"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "pause_ms", b"pause_ms", "pause_reason", b"pause_reason", "paused_until_ms", b"paused_until_ms", "pausing_since_ms", b"pausing_since_ms", "rate", b"rate", "used_until_us", b"used_until_us"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueuePace: _TypeAlias = QueuePace  # noqa: Y015
 
 @_typing.final
 class QueueSpan(_message.Message):

@@ -52,7 +52,7 @@ class QueueServiceServicer:
     """
 
     def AlterQueue(self, request, context):
-        """Creates, redefines, restores, rewinds, pauses or resumes a queue, or redrives or discards its dead letters.
+        """Creates, redefines, restores, rewinds, limits, pauses or resumes a queue, or redrives or discards its dead letters.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

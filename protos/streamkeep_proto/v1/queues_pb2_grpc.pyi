@@ -50,7 +50,7 @@ class QueueServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> QueueServiceAsyncStub: ...
     AlterQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.AlterQueueRequest, _queues_pb2.AlterQueueResponse]
-    """Creates, redefines, restores, rewinds, pauses or resumes a queue, or redrives or discards its dead letters."""
+    """Creates, redefines, restores, rewinds, limits, pauses or resumes a queue, or redrives or discards its dead letters."""
     DescribeQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]
     """Returns the counts and members of a queue, and what holds it up."""
 
@@ -60,7 +60,7 @@ class QueueServiceAsyncStub(QueueServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     AlterQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.AlterQueueRequest, _queues_pb2.AlterQueueResponse]  # type: ignore[assignment]
-    """Creates, redefines, restores, rewinds, pauses or resumes a queue, or redrives or discards its dead letters."""
+    """Creates, redefines, restores, rewinds, limits, pauses or resumes a queue, or redrives or discards its dead letters."""
     DescribeQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]  # type: ignore[assignment]
     """Returns the counts and members of a queue, and what holds it up."""
 
@@ -73,7 +73,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.AlterQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.AlterQueueResponse, _abc.Awaitable[_queues_pb2.AlterQueueResponse]]:
-        """Creates, redefines, restores, rewinds, pauses or resumes a queue, or redrives or discards its dead letters."""
+        """Creates, redefines, restores, rewinds, limits, pauses or resumes a queue, or redrives or discards its dead letters."""
 
     @_abc_1.abstractmethod
     def DescribeQueue(
