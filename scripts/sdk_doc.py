@@ -72,7 +72,8 @@ PARTS: dict[str, list[str]] = {
         *("ConsumerInterceptor", "ConsumerMetrics"),
     ],
     "Work queues": [
-        *("QueueConsumer", "Job", "Jobs", "Retry", "Postpone", "Reject", "QueueMetrics", "JobInterceptor"),
+        *("QueueConsumer", "Job", "Jobs", "Retry", "Postpone", "PauseQueue", "Reject"),
+        *("QueueMetrics", "JobInterceptor"),
         *("Schedule", "Tick", "ScheduleInfo"),
     ],
     "Administration": ["Admin", "Acl", "AccessDecision", "Quota"],

@@ -6,7 +6,7 @@ import logging
 from itertools import islice
 
 from streamkeep_broker.groups.host import GroupHost
-from streamkeep_broker.groups.queues.demand import count_active, count_later
+from streamkeep_broker.groups.queues.demand import add_pace, count_active, count_later
 from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_common.server.metrics import Metrics
@@ -73,6 +73,7 @@ class QueueMetrics:
         for state in STATES:
             self._records.labels(info.queue, state).set(getattr(info, state))
         self._later.labels(info.queue).set(later := count_later(queue, now_ms))
+        add_pace(queue, info, later, now_ms)
         if not may_be_replaced and (active := count_active(queue, info, later)) is not None:
             self._active.labels(info.queue).set(active)
         self._overdue.labels(info.queue).set(info.overdue)

@@ -40,7 +40,7 @@ if typing.TYPE_CHECKING:
     from streamkeep.producer.record import ProducerRecord
     from streamkeep.queues.consumer import QueueConsumer
     from streamkeep.queues.interceptors import JobInterceptor
-    from streamkeep.queues.jobs import Job, Jobs, Postpone, Reject, Retry
+    from streamkeep.queues.jobs import Job, Jobs, PauseQueue, Postpone, Reject, Retry
     from streamkeep.queues.metrics import QueueMetrics
     from streamkeep.schedules.administration import ScheduleInfo
     from streamkeep.schedules.schedule import Schedule
@@ -68,6 +68,7 @@ _MODULES = {
     "JobInterceptor": "streamkeep.queues.interceptors",
     "Jobs": "streamkeep.queues.jobs",
     "Password": "streamkeep.security",
+    "PauseQueue": "streamkeep.queues.jobs",
     "Postpone": "streamkeep.queues.jobs",
     "Producer": "streamkeep.producer.producer",
     "ProducerInterceptor": "streamkeep.producer.interceptors",
@@ -108,6 +109,7 @@ __all__ = [
     "JobInterceptor",
     "Jobs",
     "Password",
+    "PauseQueue",
     "Postpone",
     "Producer",
     "ProducerInterceptor",

@@ -142,13 +142,15 @@ def classic_partitions(group: Group, member: ClassicMember, topics: Topics) -> l
     ]
 
 
-def list_offsets(group: Group, partitions: Iterable[Partition], topics: Topics) -> list[TopicOffsets]:
+def list_offsets(
+    committed: Mapping[Partition, Offset], partitions: Iterable[Partition], topics: Topics
+) -> list[TopicOffsets]:
     """Return the committed offsets of these partitions, grouped by topic."""
     listed = []
-    for topic_id, numbers in as_columns(each for each in partitions if each in group.offsets):
+    for topic_id, numbers in as_columns(each for each in partitions if each in committed):
         offsets = TopicOffsets(topic_id=topic_id, topic=topics.name_of(topic_id))
         for number in numbers:
-            fields = group.offsets[topic_id, number]._asdict()
+            fields = committed[topic_id, number]._asdict()
             del fields["mirror_period"]
             offsets.partitions.add(partition=number, **fields)
         listed.append(offsets)

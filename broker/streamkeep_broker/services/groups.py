@@ -7,6 +7,7 @@ replication and confirms that it still coordinates the group.
 from __future__ import annotations
 
 import asyncio
+from collections import ChainMap
 from collections.abc import Iterator
 from heapq import nsmallest
 
@@ -132,7 +133,8 @@ class GroupsService:
                 group = shard.store.existing(asked.group)
                 if require_stable:
                     check_stable(group.unstable, named or None)
-                topics = list_offsets(group, named or group.offsets, self._host.topics)
+                known = ChainMap(shard.queues.letter_offsets(asked.group), group.offsets)
+                topics = list_offsets(known, named or group.offsets, self._host.topics)
                 return GroupOffsets(group=asked.group, topics=topics)
         except StreamkeepError as error:
             return GroupOffsets(group=asked.group, error=self._error(asked.group, error))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from streamkeep_broker.groups.host import GroupHost
-from streamkeep_broker.groups.queues.demand import count_active, count_later
+from streamkeep_broker.groups.queues.demand import add_pace, count_active, count_later
 from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.job_counts import count_jobs
@@ -17,6 +17,7 @@ from streamkeep_common.seams import CallInfo, Service
 from streamkeep_proto.v1.queues_pb2 import (
     AlterQueueRequest,
     AlterQueueResponse,
+    CreateQueue,
     DescribeQueueRequest,
     DescribeQueueResponse,
     QueueInfo,
@@ -74,8 +75,9 @@ class QueuesService:
 
 def _add_progress(info: QueueInfo, queue: HostedQueue, now_ms: int) -> None:
     """Add what a worker needs to tell that no job is due."""
-    if (active := count_active(queue, info, count_later(queue, now_ms))) is not None:
-        info.active = active
+    add_pace(queue, info, later := count_later(queue, now_ms), now_ms)
+    if (active := count_active(queue, info, later)) is not None:
+        info.active = active or min(1, info.pace.held_back)
     for each in info.partitions:
         each.read_offset = queue.cursor(each.partition).offset
 
@@ -84,7 +86,9 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
     """Apply an operator's change to a work queue."""
     match request.WhichOneof("change"):
         case "create":
-            queues.create(request.queue, request.create.queue, request.create.start_offsets)
+            _create(queues, request.queue, request.create)
+        case "rate":
+            queues.set_rate(request.queue, request.rate)
         case "redefine":
             queues.redefine(request.queue, request.redefine)
         case "rewind":
@@ -100,3 +104,11 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
         case _:
             raise InvalidRequestError("the request has no queue operation that this broker version supports")
     return AlterQueueResponse()
+
+
+def _create(queues: Queues, name: str, request: CreateQueue) -> None:
+    if has_rate := request.HasField("rate"):
+        queues.check_rate(name, request.queue.definition, request.rate)
+    queues.create(name, request.queue, request.start_offsets)
+    if has_rate:
+        queues.set_rate(name, request.rate)

@@ -207,7 +207,7 @@ class RestorePointsService:
         point, topics = GroupPoint(group=group.name, queue=group.queue), self._groups.topics
         if group.queue is None:
             point.topics.extend(
-                list_offsets(group, (at for at in group.offsets if at[0] in topic_ids), topics)
+                list_offsets(group.offsets, (at for at in group.offsets if at[0] in topic_ids), topics)
             )
             return point
         # A queue's committed offsets are updated only periodically, so they can lag behind a transaction.

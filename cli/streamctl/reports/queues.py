@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from streamctl.reports.queue_pace import is_limited, pace_fields, pace_text, rate_of
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
@@ -160,10 +161,16 @@ def summary_fields(info: QueueInfo) -> dict[str, Cell]:
     return {
         "queue": info.queue,
         "topic": info.definition.topic,
-        "state": "paused" if info.is_paused else Alarming("at-limit") if info.is_at_limit else "active",
+        "state": _state(info),
         "workers": len(info.members),
         **{state: getattr(info, state) for state in STATES},
     }
+
+
+def _state(info: QueueInfo) -> str:
+    if info.is_paused or info.pace.paused_for_ms:
+        return "paused"
+    return Alarming("at-limit") if info.is_at_limit else "limited" if is_limited(info) else "active"
 
 
 def summary_table(infos: Sequence[QueueInfo]) -> Table:
@@ -178,6 +185,7 @@ def queue_fields(view: QueueView) -> dict[str, object]:
         "order": "key" if definition.orders_by_key else None,
         "delay_ms": definition.delay_ms if definition.HasField("delay_ms") else None,
         "dead_letters": definition.dead_letters,
+        **pace_fields(info),
         "share_group": definition.share_group or None,
         "partitions": [_partition_fields(each) for each in info.partitions],
         "expired": info.expired,
@@ -223,6 +231,8 @@ def definition_table(info: QueueInfo) -> Table:
     columns = ("EXPIRED", "SUPERSEDED", *map(str.upper, TOTALS))
     if definition.share_group:
         return Table(("SHARE GROUP", *columns), [(definition.share_group, *totals)])
+    if rate := rate_of(info):
+        return Table(("ORDER", "DELAY", "DEAD LETTERS", "RATE", *columns), [(*row, rate, *totals)])
     return Table(("ORDER", "DELAY", "DEAD LETTERS", *columns), [(*row, *totals)])
 
 
@@ -309,13 +319,15 @@ def _obstacles(view: QueueView) -> Iterator[str]:
     info = view.info
     if info.is_paused:
         yield "the queue is paused; `streamctl queue resume` continues it"
+    elif text := pace_text(info):
+        yield text
     if info.is_at_limit:
         yield "too many jobs are unfinished, so no new records are read until some finish"
     if not info.members and (info.backlog or info.waiting):
         yield "the queue has no workers"
     elif (
         info.backlog > info.undecided
-        and not info.is_paused
+        and not (info.is_paused or info.pace.held_back)
         and all(each.leased >= each.capacity for each in info.members)
     ):
         yield "all workers are busy"

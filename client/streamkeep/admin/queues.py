@@ -29,13 +29,20 @@ from streamkeep_proto.v1.queues_pb2 import (
     JoinQueue,
     QueueDefinition,
     QueueInfo,
+    QueueRate,
 )
 
 
 async def create_queue(
-    client: Client, queue: str, definition: QueueDefinition, topic: TopicInfo, start: OffsetQuestion
+    client: Client,
+    queue: str,
+    definition: QueueDefinition,
+    topic: TopicInfo,
+    start: OffsetQuestion,
+    *,
+    rate: QueueRate | None = None,
 ) -> None:
-    create = CreateQueue(queue=JoinQueue(definition=definition, topic_id=topic.topic_id))
+    create = CreateQueue(queue=JoinQueue(definition=definition, topic_id=topic.topic_id), rate=rate)
     if start != "earliest":
         partitions = [TopicPartition(topic.name, number) for number in range(len(topic.partitions))]
         ends = await offsets_of(client, partitions, "latest")

@@ -166,6 +166,12 @@ QUEUE_PARTIAL: Final = replace(
     QUEUE_INEXACT,
     template="queue {group} does not get its whole state, so up to {jobs} finished jobs may run again",
 )
+QUEUE_UNLIMITED: Final = Kind(
+    "queue-unlimited",
+    _WARNING,
+    "the queues {groups} lose their rate limit, because the cluster's feature level is too low for it; "
+    "before you start their workers, run `streamctl cluster upgrade` and `streamctl queue alter --rate`",
+)
 CONFIGS_KEPT: Final = Kind(
     "group-configs-kept",
     _WARNING,

@@ -124,4 +124,5 @@ async def set_groups(client: Client, point: RestorePoint, topics: Sequence[Topic
             advice="The topics still cannot be used. Stop or delete these groups, and run this again.",
         )
     kept = [findings.QUEUE_INEXACT(group=each) for each in sorted(copied.kept_queues)]
-    return [*_partial(copied.partial_queues.items()), *kept]
+    unlimited = [findings.QUEUE_UNLIMITED(group=each) for each in sorted(copied.unlimited_queues)]
+    return [*_partial(copied.partial_queues.items()), *kept, *unlimited]

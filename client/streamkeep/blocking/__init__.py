@@ -44,7 +44,7 @@ from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.queues.interceptors import JobInterceptor
-from streamkeep.queues.jobs import Postpone, Reject, Retry
+from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.schedules.administration import ScheduleInfo
 from streamkeep.schedules.schedule import Schedule
@@ -70,6 +70,7 @@ __all__ = [
     "JobInterceptor",
     "Jobs",
     "Password",
+    "PauseQueue",
     "Postpone",
     "Producer",
     "ProducerInterceptor",

@@ -140,6 +140,7 @@ class Admin(Handle):
     create_queue = _blocking(AsyncioAdmin.create_queue)
     list_queues = _blocking(AsyncioAdmin.list_queues)
     describe_queue = _blocking(AsyncioAdmin.describe_queue)
+    set_queue_rate = _blocking(AsyncioAdmin.set_queue_rate)
     redefine_queue = _blocking(AsyncioAdmin.redefine_queue)
     pause_queue = _blocking(AsyncioAdmin.pause_queue)
     resume_queue = _blocking(AsyncioAdmin.resume_queue)

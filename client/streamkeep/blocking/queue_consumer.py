@@ -17,7 +17,7 @@ from streamkeep.blocking.portal import PORTAL
 from streamkeep.queues.consumer import QueueConsumer as AsyncioQueueConsumer
 from streamkeep.queues.hooks import Around, Initializer
 from streamkeep.queues.interceptors import JobInterceptor
-from streamkeep.queues.jobs import BaseJob, BaseJobs, Postpone, Reject, Retry, Verdict
+from streamkeep.queues.jobs import BaseJob, BaseJobs, PauseQueue, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import RunOptions
 from streamkeep.schedules.schedule import Schedule
@@ -48,6 +48,10 @@ class Job(BaseJob[K, V]):
         """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
         self._settle(Postpone(after_ms=after_ms))
 
+    def pause_queue(self, reason: str = "", *, after_ms: float) -> None:
+        """Postpone the job, and pause its queue for as long; see `PauseQueue`."""
+        self._settle(PauseQueue(reason, after_ms=after_ms))
+
     def reject(self, reason: str = "") -> None:
         """Move the job to the dead-letter topic instead of retrying it."""
         self._settle(Reject(reason))
@@ -74,6 +78,10 @@ class Jobs(BaseJobs[Job[K, V]]):
     def postpone(self, *, after_ms: float) -> None:
         """Postpone every job that has no outcome yet; see `Job.postpone`."""
         PORTAL.call(partial(self._settle_rest, Postpone(after_ms=after_ms)))
+
+    def pause_queue(self, reason: str = "", *, after_ms: float) -> None:
+        """Postpone every job that has no outcome yet, and pause the queue for as long; see `PauseQueue`."""
+        PORTAL.call(partial(self._settle_rest, PauseQueue(reason, after_ms=after_ms)))
 
     def reject(self, reason: str = "") -> None:
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""

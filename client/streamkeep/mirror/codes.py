@@ -197,12 +197,17 @@ GROUP_CONFIGS_KEPT = _warning(
     "the share groups {groups} have members in the destination, and keep other configs than the source's",
 )
 QUEUE_DIFFERS = _error(
-    "queue-differs", "queue {group} is missing, or differs in its pause or its dead letters"
+    "queue-differs", "queue {group} is missing, or differs in its pause, its rate or its dead letters"
 )
 QUEUE_PARTIAL = _warning(
     "queue-partial",
     "queue {group} resumes at its lowest unfinished jobs in the destination, so up to {jobs} finished jobs "
     "may run again; to copy its whole state, upgrade the link and both clusters, and their feature levels",
+)
+QUEUE_UNLIMITED = _warning(
+    "queue-unlimited",
+    "the queues {groups} lose their rate limit, because the destination's feature level is too low for it; "
+    "before you start their workers, run `streamctl cluster upgrade` and `streamctl queue alter --rate`",
 )
 QUEUE_KEPT = _warning(
     "queue-kept",

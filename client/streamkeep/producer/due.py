@@ -5,9 +5,8 @@ Senders and a queue's workers share these rules. This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from collections.abc import Sequence
+from datetime import datetime, timedelta
 from itertools import repeat
 from typing import Any, NamedTuple
 
@@ -19,17 +18,15 @@ from streamkeep.producer.arguments import (
     checked_timestamps,
 )
 from streamkeep.producer.record import header_tuple
+from streamkeep_common.due_header import SECONDS_OF_OUR_TIME, ms_of
+from streamkeep_common.due_header import due_of as due_of  # noqa: PLC0414
 from streamkeep_common.queues import DUE_HEADER, MAX_DELAY_MS
 from streamkeep_common.settings.durations import UNITS_MS
 
 Due = datetime | timedelta
 """When a job is due: a time with a time zone, or a delay from now."""
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
-_SECONDS_OF_OUR_TIME = range(10**9, 10**10)
-_MAX_DIGITS = 19
-_MAX_TEXT_BYTES = 40
 
 
 def if_given(due: Sequence[Due | None] | Due | None) -> dict[str, Any]:
@@ -126,9 +123,9 @@ def due_time_ms(due: object, now_ms: int) -> int:
     elif due.utcoffset() is None:
         raise ValueError(f"due needs a time zone, as in datetime.now(UTC), but {due} has none")
     else:
-        due_ms = _ms_of(due)
+        due_ms = ms_of(due)
     check_distance(due_ms - now_ms)
-    return due_ms if due_ms >= _SECONDS_OF_OUR_TIME.stop else 0  # Workers would refuse these as seconds.
+    return due_ms if due_ms >= SECONDS_OF_OUR_TIME.stop else 0  # Workers would refuse these as seconds.
 
 
 def check_distance(ahead_ms: int, *, tolerance_ms: int = 0) -> None:
@@ -147,31 +144,3 @@ def with_due(headers: HeadersArgument | None, due_ms: int | None) -> HeadersArgu
 
 def _is_due_header(pair: object) -> bool:
     return isinstance(pair, Sequence) and len(pair) == 2 and pair[0] == DUE_HEADER
-
-
-def due_of(headers: Iterable[tuple[str, bytes | None]]) -> int | None:
-    """Return the due time in a record's headers, if any. The last counts. Raises ValueError if malformed."""
-    text = None
-    for name, value in headers:
-        if name == DUE_HEADER:
-            text = value or b""
-    return None if text is None else _parse(text)
-
-
-def _parse(text: bytes) -> int:
-    if text.isdigit() and len(text) <= _MAX_DIGITS:
-        if (due_ms := int(text)) in _SECONDS_OF_OUR_TIME:
-            raise ValueError(f"the header {DUE_HEADER} is {due_ms}, which seems to be in seconds, not in ms")
-        return due_ms
-    if len(text) <= _MAX_TEXT_BYTES:
-        with suppress(ValueError):
-            if (time := datetime.fromisoformat(text.decode("ascii"))).tzinfo is not None:
-                return _ms_of(time)
-    raise ValueError(
-        f"the header {DUE_HEADER} must be ms since 1970-01-01 UTC, or a time with an offset such as "
-        f"2030-01-31T09:00:00Z, not {text[:_MAX_TEXT_BYTES].decode(errors='replace')!r}"
-    )
-
-
-def _ms_of(time: datetime) -> int:
-    return -((_EPOCH - time) // _MS)

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from streamkeep.queues.processes.parent import Child
 
 FLUSH_S = 5.0
-"""How long `run` and `close` wait for the broker to store the outcomes of the last jobs."""
+"""How long `run` and `close` wait for the last outcomes to be stored, even after `close_timeout_ms`."""
 
 
 class QueueConsumer(Generic[K, V]):
@@ -68,7 +68,8 @@ class QueueConsumer(Generic[K, V]):
     max_processing_ms
                     a handler that runs for longer is cancelled, and its job fails (default: no limit).
     close_timeout_ms
-                    how long running handlers may continue after `stop` (default 25000).
+                    how long running handlers may continue after `stop`, and the worker waits for a broker to
+                    store their outcomes (default 25000).
     session_timeout_ms
                     a silent worker loses its jobs after this long (default: the broker's setting, 10000).
     tracebacks      whether a dead letter has its exception's traceback (default True).

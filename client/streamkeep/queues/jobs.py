@@ -31,8 +31,8 @@ class Retry(Exception):  # noqa: N818 - an instruction, not an error
 
 
 class Postpone(Exception):  # noqa: N818 - an instruction, not an error
-    """Raise this in a handler to have the job delivered again after `after_ms` without counting a failure, as
-    for a rate limit. Nothing limits how often a job is postponed.
+    """Raise this in a handler to have the job delivered again after `after_ms` without counting a failure.
+    Nothing limits how often a job is postponed.
     """
 
     def __init__(self, reason: str = "", *, after_ms: float) -> None:
@@ -42,6 +42,13 @@ class Postpone(Exception):  # noqa: N818 - an instruction, not an error
     def __reduce__(self) -> tuple[Any, ...]:
         """Let it travel from a process pool, although `after_ms` is not among its `args`."""
         return partial(type(self), after_ms=self.after_ms), self.args
+
+
+class PauseQueue(Postpone):
+    """Raise this in a handler to postpone its job, and have the queue hand out no job to any worker for
+    `after_ms`, as after a 429 or while a service is down. Other jobs go first afterwards. The queue pauses
+    for an hour at most, and operators see the `reason`. Below feature level 25, only the job is postponed.
+    """
 
 
 class Reject(Exception):  # noqa: N818 - an instruction, not an error
@@ -206,6 +213,10 @@ class Job(BaseJob[K, V]):
         """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
         return self._settle(Postpone(after_ms=after_ms))
 
+    def pause_queue(self, reason: str = "", *, after_ms: float) -> Coroutine[Any, Any, None]:
+        """Postpone the job, and pause its queue for as long; see `PauseQueue`."""
+        return self._settle(PauseQueue(reason, after_ms=after_ms))
+
     def reject(self, reason: str = "") -> Coroutine[Any, Any, None]:
         """Move the job to the dead-letter topic. If that write fails, this raises the error, and the consumer
         keeps the job and keeps trying.
@@ -329,6 +340,10 @@ class Jobs(BaseJobs[Job[K, V]]):
     async def postpone(self, *, after_ms: float) -> None:
         """Postpone every job that has no outcome yet; see `Job.postpone`."""
         await self._settle_rest(Postpone(after_ms=after_ms))
+
+    async def pause_queue(self, reason: str = "", *, after_ms: float) -> None:
+        """Postpone every job that has no outcome yet, and pause the queue for as long; see `PauseQueue`."""
+        await self._settle_rest(PauseQueue(reason, after_ms=after_ms))
 
     async def reject(self, reason: str = "") -> None:
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""

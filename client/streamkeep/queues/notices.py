@@ -71,6 +71,8 @@ class Notices:
         problems = list(info.problems)
         if info.is_paused:
             problems.append("it is paused until `streamctl queue resume`")
+        if info.pace.paused_for_ms:
+            problems.append(f"a handler has paused it for another {info.pace.paused_for_ms} ms")
         if info.is_at_limit:
             self.at_limit()
         if problems:

@@ -8,8 +8,9 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
+from streamkeep_common.queue_pace import MAX_PAUSE_MS, pause_reason
 from streamkeep_common.queues import OffsetRange, consecutive, pack_ranges
-from streamkeep_proto.v1.queues_pb2 import Settlement
+from streamkeep_proto.v1.queues_pb2 import QueuePause, Settlement
 
 Outcome = Literal["acknowledged", "dead", "released", "postponed", "retried"]
 
@@ -28,6 +29,7 @@ class Settlements:
         """The offsets of the jobs whose outcomes have not been sent yet, keyed by outcome, partition,
         delay and due time.
         """
+        self._pause: QueuePause | None = None
         self._is_forced = False
 
     @property
@@ -42,6 +44,14 @@ class Settlements:
         """Whether the outcome of any job is still unsent or has not been confirmed by the broker."""
         return bool(self._open) or any(each != Settlement(number=each.number) for each, _ in self._unanswered)
 
+    @property
+    def has_unanswered_results(self) -> bool:
+        """Whether any of those outcomes does more than hand a job back, as the worker's departure would."""
+        return any(outcome != "released" for outcome, *_ in self._open) or any(
+            each.acknowledged.starts or each.dead.starts or each.retried.starts or any(each.release_delays_ms)
+            for each, _ in self._unanswered
+        )
+
     def awaits_answer_since(self, time_s: float) -> bool:
         """Return whether a report that was sent after `time_s` is still unconfirmed."""
         return bool(self._unanswered) and self._unanswered[-1][1] > time_s
@@ -50,6 +60,13 @@ class Settlements:
         self, outcome: Outcome, partition: int, offset: int, delay_ms: int = 0, *, due_ms: int = 0
     ) -> None:
         self._open[outcome, partition, delay_ms, due_ms].append(offset)
+
+    def add_pause(self, partition: int, offset: int, duration_ms: int, reason: str) -> None:
+        """Ask for a pause on behalf of a job that has just been postponed. The longest pause is sent."""
+        pause = self._pause = self._pause or QueuePause()
+        pause.jobs.MergeFrom(pack_ranges([(partition, offset, offset + 1)]))
+        if duration_ms > pause.duration_ms:
+            pause.duration_ms, pause.reason = min(duration_ms, MAX_PAUSE_MS), pause_reason(reason)
 
     def force(self) -> None:
         """Send the next report of job outcomes even if it is empty. Callers use the response to know that all
@@ -65,6 +82,9 @@ class Settlements:
         if self._open or self._is_forced:
             self._last_sent += 1
             taken.append(_settlement(self._last_sent, self._open))
+            if self._pause is not None:
+                taken[-1].pause.CopyFrom(self._pause)
+                self._pause = None
             self._unanswered.append((taken[-1], now_s))
             self._open.clear()
             self._is_forced = False

@@ -38,7 +38,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.queues import DEAD_LETTERS, MAX_HELD
 from streamkeep_common.tasks import cancel_and_wait, start_task
-from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, JoinQueue, QueueChange, RestoreQueue
+from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, JoinQueue, QueueChange, QueueRate, RestoreQueue
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, TakeRestorePointRequest
 
 _POLL_S = 0.005
@@ -60,6 +60,8 @@ class WaitingJobs:
         self.job_type: type[AnyJob] = Job
         self._consumer: QueueConsumer[Any, Any] | None = None
         self._topic_id = b""
+        self._rate: QueueRate | None = None
+        """The queue's rate, which is lifted until `close`."""
         self._ends: dict[int, int] = {}
         self._retentions = Retentions(self._client, queue)
         self._held: dict[Place, AnyJob] = {}
@@ -118,6 +120,8 @@ class WaitingJobs:
         self._thread.close()
         try:
             await self._leave()
+            if self._rate is not None:
+                await alter_queue(self._client, AlterQueueRequest(queue=self._queue, rate=self._rate))
         finally:
             await self._client.close()
 
@@ -147,6 +151,11 @@ class WaitingJobs:
         if info.members or info.is_paused:
             reason = "is paused" if info.is_paused else "has a worker, which would take the jobs itself"
             raise ClusterError(f"cannot run the jobs of queue '{self._queue}': it {reason}")
+        if info.pace.paused_for_ms:
+            await admin.resume_queue(self._queue)
+        if info.pace.rate.jobs:
+            self._rate = info.pace.rate
+            await admin.set_queue_rate(self._queue, None)
         topic = await admin.describe_topic(self._topic)
         partitions = [TopicPartition(self._topic, each.partition) for each in topic.partitions]
         ends = await admin.list_offsets(dict.fromkeys(partitions, "latest"), isolation="read_committed")

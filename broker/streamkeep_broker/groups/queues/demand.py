@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.queues.pace import count_startable
 from streamkeep_broker.groups.queues.state import WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -15,6 +16,13 @@ def count_later(queue: HostedQueue, now_ms: int) -> int:
     return sleeping + sum(each.end - each.start for each in later)
 
 
+def add_pace(queue: HostedQueue, info: QueueInfo, later: int, now_ms: int) -> None:
+    """Add the queue's rate and pauses to its description, which `count_active` then takes into account."""
+    ready = 0 if info.is_paused else _count_ready(queue, info, later)
+    if (pace := queue.dispatcher.pace.describe(ready, now_ms)) is not None:
+        info.pace.CopyFrom(pace)
+
+
 def count_active(queue: HostedQueue, info: QueueInfo, later: int) -> int | None:
     """Return the number of jobs that are running, or that a free worker would get.
 
@@ -24,9 +32,13 @@ def count_active(queue: HostedQueue, info: QueueInfo, later: int) -> int | None:
     """
     if info.is_paused:
         return info.leased
-    unread = 0 if info.is_at_limit else info.backlog - info.undecided
-    count = info.leased + queue.state.records[WAITING] + queue.state.sleeping - later + unread
+    count = info.leased + count_startable(info.pace, _count_ready(queue, info, later), info.leased)
     return count if count or _knows_every_job(queue) else None
+
+
+def _count_ready(queue: HostedQueue, info: QueueInfo, later: int) -> int:
+    unread = 0 if info.is_at_limit else info.backlog - info.undecided
+    return queue.state.records[WAITING] + queue.state.sleeping - later + unread
 
 
 def _knows_every_job(queue: HostedQueue) -> bool:

@@ -47,6 +47,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         is_at_limit=queue.dispatcher.is_at_limit,
         is_near_limit=queue.dispatcher.is_near_limit,
         redrive_offset=first_dead,
+        letters_start_offset=queue.letters_start_offset,
         members=[_describe_member(queue, member_id) for member_id in sorted(queue.group.members)],
         oldest=min(_first_records(queue), key=lambda each: each.timestamp_ms or now_ms, default=None),
         oldest_lease_ms=max(0, now_ms - leased_ms),

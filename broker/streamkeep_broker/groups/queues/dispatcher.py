@@ -20,7 +20,7 @@ from array import array
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice, repeat
+from itertools import groupby, islice, repeat
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.groups.queues.clock_steps import MIN_STEP_MS, ClockSteps
@@ -28,6 +28,7 @@ from streamkeep_broker.groups.queues.due import DueRanges, Lane
 from streamkeep_broker.groups.queues.folding import Folding
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.letters import Letters
+from streamkeep_broker.groups.queues.pace import Pace
 from streamkeep_broker.groups.queues.schedule import Loss, Schedule
 from streamkeep_broker.groups.queues.spans import Waits
 from streamkeep_broker.groups.queues.state import (
@@ -52,13 +53,14 @@ from streamkeep_common.mirroring import actual_gap
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     DUE_STEP_MS,
+    MAX_DELAY_MS,
     OffsetRange,
     consecutive,
     next_due_step,
     offsets_in,
     unpack_ranges,
 )
-from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
+from streamkeep_proto.v1.queues_pb2 import QueueDefinition, QueuePause, Settlement
 
 MAX_FETCHED_RANGES = 1_024
 """How many ranges are searched for due records that one fetch can bring together."""
@@ -179,6 +181,7 @@ class Dispatcher:
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self.schedule = Schedule(state, self._count_lost_sleepers)
+        self.pace, self._max_wait_ms = Pace(state), MAX_DELAY_MS
         self._workers = Workers(state)
         self._due = DueRanges(state, oldest_first=self._is_shared)
         self._rebuilding: dict[int, int] = {}
@@ -225,10 +228,13 @@ class Dispatcher:
     def next_due_ms(self) -> int | None:
         """When `lease` must be called next, even if nothing else happens."""
         timers, alarm_ms = self.state.timers, self.schedule.alarm_ms
+        if (opens_ms := self.pace.alarm_ms) is not None and (alarm_ms is None or opens_ms < alarm_ms):
+            alarm_ms = opens_ms
         return timers[0][0] if timers and (alarm_ms is None or timers[0][0] < alarm_ms) else alarm_ms
 
     def allow_sleep(self, max_wait_ms: int | None) -> None:
         """Let new jobs sleep that are due at most this long after their timestamps. None lets none sleep."""
+        self._max_wait_ms = max_wait_ms or 0
         waits = None
         if max_wait_ms is not None and not (self._orders_by_key or self._is_shared):
             waits = Waits(self._delay_ms or 0, max_wait_ms)
@@ -276,6 +282,8 @@ class Dispatcher:
                 self.outcomes["undeliverable"] += each.end - each.start
                 self.state.put(each._replace(state=state, time_ms=0))
         if settlement.released.starts:
+            if settlement.HasField("pause"):
+                self._pause(member_id, settlement.pause, now_ms)
             self._release(member_id, settlement, now_ms, ahead_ms)
         for retried, delay_ms in zip(unpack_ranges(settlement.retried), settlement.delays_ms, strict=True):
             for each in self.held(member_id, [retried]):
@@ -303,6 +311,11 @@ class Dispatcher:
             self.state.put(
                 waiting._replace(stored_ms=self._apart_from_delay(max(1, waiting.time_ms - ahead_ms)))
             )
+
+    def _pause(self, member_id: str, request: QueuePause, now_ms: int) -> None:
+        if self.pace.takes_pauses and (jobs := list(self.held(member_id, unpack_ranges(request.jobs)))):
+            self.pace.pause(request, now_ms)
+            self._due.put_last(jobs)
 
     def acknowledge(self, member_id: str, ranges: Iterable[OffsetRange]) -> None:
         if (holder := self.state.holders.get(member_id)) is not None:
@@ -532,16 +545,23 @@ class Dispatcher:
         A share group takes the oldest first, because its relays return many records that nobody has seen.
         """
         turn = Turn(self._limits, now_ms)
-        self._workers.begin({each: offer for each, offer in offers.items() if offer.capacity}, now_ms)
+        allowance = None if self.state.header.pace is None else self.pace.begin_turn(now_ms)
+        self._workers.begin(
+            {each: offer for each, offer in offers.items() if offer.capacity}, now_ms, allowance
+        )
         self.schedule.wake(now_ms, self._room_for_woken)
         turn.records_left -= self._due.collect(now_ms, turn.records_left // 2 + 1)
         for lane in self._due.lanes(of_suspects=True):
             self._lease_due(turn, records, lane, is_sharing=False)
+        if self._due.last and not self.pace.lets_others_go_first(now_ms):
+            for lane in self._due.last_lanes():
+                self._lease_due(turn, records, lane, is_sharing=True)
         for lane in self._due.lanes(of_suspects=False):
             self._lease_due(turn, records, lane, is_sharing=not self._is_shared)
         self._rebuild_all(turn, records)
         self._scan_letters(turn, records)
-        for partition in records.with_new_frames():
+        # A partition must not lose its place in the rotation to a turn in which the pace allows nothing.
+        for partition in records.with_new_frames() if self._workers.allowance != 0 else ():
             if partition in self.state.cursors and partition not in self._rebuilding:
                 self._lease_new(turn, records, partition)
                 if self._is_shared and not self._workers.open:
@@ -550,12 +570,32 @@ class Dispatcher:
             self._lease_due(turn, records, lane, is_sharing=False)
         self.schedule.wake(now_ms, self._room_for_woken)  # The leases may have made room for the next turn.
         self.schedule.reread(records.span_frame)
+        if self._due.last and self._is_open(turn) and not self._has_other_jobs(records, now_ms):
+            for lane in self._due.last_lanes():
+                self._lease_due(turn, records, lane, is_sharing=False)
+        if allowance is not None:
+            leased = sum(map(len, turn.grants.values()))
+            self.pace.end_turn(leased, now_ms, has_free_worker=self._workers.has_free(offers))
         if self._clock_steps.observe(now_ms):
             self._folding.start_over()
             self.schedule.set_alarm(0)
         else:
             self._folding.advance(records.span_frame, now_ms, is_needed=self.is_near_limit)
         return turn
+
+    def _has_other_jobs(self, records: Records, now_ms: int) -> bool:
+        """Return whether jobs that have not paused the queue are due, unread, or behind a running job."""
+        state = self.state
+        unread = (
+            at.offset < min(self._end_of(each), records.end_offset(each))
+            for each, at in state.cursors.items()
+        )
+        heads = (state.at(partition, state.heads[partition, key]) for partition, key in self.blocked)
+        return (
+            self._due.has_others(now_ms)
+            or (any(unread) and not self.is_at_limit)
+            or any(each and each.state > WAITING for each in heads)
+        )
 
     @property
     def _room_for_woken(self) -> int:
@@ -592,7 +632,8 @@ class Dispatcher:
             elif worker is not None and (
                 frame := records.old_frame(lane.partition, each.start, self._due_from(each, turn.now_ms))
             ):
-                room = 1 if lane.is_suspect else worker.retry_room if is_sharing else worker.room
+                is_single = lane.is_suspect or lane.is_last
+                room = 1 if is_single else worker.retry_room if is_sharing else worker.room
                 self._due.served(lane)
                 self._lease_again(
                     turn, worker, frame, each, min(room, workers.share_of(each.end - each.start))
@@ -698,10 +739,10 @@ class Dispatcher:
                 for bounds in consecutive(offsets[index : index + count]):
                     self.state.put(Range(partition, *bounds, WAITING, 0, 0, due_ms, key))
                 turn.records_left -= count
-            elif keys:
+            elif keys and self._workers.allowance is None:
                 count = self._grant_heads(turn, partition, frame, index, count)
             else:
-                fresh = Range(partition, 0, 0, WAITING)
+                fresh, count = Range(partition, 0, 0, WAITING, key=key), 1 if keys else count
                 count = self._grant(turn, self._workers.next(), frame, offsets[index : index + count], fresh)
             index += count
             if self.state.range_count >= self._limits.ranges:
@@ -716,10 +757,19 @@ class Dispatcher:
         return count
 
     def _grant(self, turn: Turn, worker: Worker, frame: Frame, offsets: Sequence[int], like: Range) -> int:
-        """Lease as many of the offsets as the worker can take, and return how many were leased.
+        """Lease as many of the offsets as the worker can take, and return how many were dealt with.
 
         The new leases copy their counts and key from the range `like`, which is empty for new records.
+        Under a rate, records that are not due wait here instead, because a lease would use up the rate.
         """
+        if self._workers.allowance is not None:
+            due_ms, offsets = self._first_due_together(frame, offsets[: worker.room], turn.now_ms)
+            if due_ms:
+                for start, end in consecutive(offsets):
+                    early = like._replace(start=start, end=end, stored_ms=0)
+                    self._wait(early, "postponed", self._apart_from_delay(due_ms))
+                turn.records_left -= len(offsets)
+                return len(offsets)
         partition, _, _, _, failures, losses, _, key, history, _ = like
         offsets = offsets[: frame.fitting(offsets[: worker.room], worker.room_bytes)]
         for start, end in consecutive(offsets):
@@ -731,6 +781,16 @@ class Dispatcher:
         grant = Grant(worker.member_id, partition, frame, failures, losses, history.crashes)
         self._note_grant(turn, worker, grant, offsets, is_new=not like.end)
         return len(offsets)
+
+    def _first_due_together(self, frame: Frame, offsets: Sequence[int], now_ms: int) -> tuple[int, list[int]]:
+        """Return the first record's due time, or 0 if it is due, and the leading offsets that share it."""
+
+        def step_of(offset: int) -> int:
+            due_ms = frame.due_ms(offset, self._max_wait_ms)
+            return next_due_step(due_ms) if now_ms < due_ms <= now_ms + MAX_DELAY_MS else 0
+
+        step_ms, together = next(groupby(offsets, step_of))
+        return step_ms, list(together)
 
     def _grant_heads(self, turn: Turn, partition: int, frame: Frame, index: int, count: int) -> int:
         """Lease up to `count` of a batch's records, from position `index`, in a queue that is ordered by key.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import NamedTuple
 
@@ -13,13 +14,14 @@ class Lane(NamedTuple):
 
     Most records share their partition's main lane. Suspects, and records that are waiting for particular
     workers, are set aside with those that have the same needs, so that they hold up no others. So are records
-    that must be fetched from the bucket.
+    that must be fetched from the bucket. Those that have paused the queue have a lane that `is_last`.
     """
 
     partition: int
     is_suspect: bool = False
     needs: tuple[int, int, int] | None = None
     is_in_bucket: bool = False
+    is_last: bool = False
 
 
 def side_lane(each: Range) -> Lane:
@@ -53,10 +55,27 @@ class DueRanges:
         self._state = state
         self._oldest_first = oldest_first
         self._lanes: dict[Lane, _Sweep] = {}
+        self.last: set[tuple[int, int]] = set()
+        """The partition and offset of each record that goes into a last lane when it is due."""
 
     def lanes(self, *, of_suspects: bool) -> list[Lane]:
         """Return the lanes, starting with the one that was served longest ago."""
-        return [each for each in self._lanes if each.is_suspect == of_suspects]
+        return [each for each in self._lanes if each.is_suspect == of_suspects and not each.is_last]
+
+    def last_lanes(self) -> list[Lane]:
+        """Return the lanes that `lanes` leaves out."""
+        return [each for each in self._lanes if each.is_last]
+
+    def has_others(self, now_ms: int) -> bool:
+        """Return whether any record outside the last lanes may be due."""
+        timers = self._state.timers
+        return bool(timers and timers[0][0] <= now_ms) or not all(each.is_last for each in self._lanes)
+
+    def put_last(self, ranges: Iterable[Range]) -> None:
+        """Send these records to the last lanes, the next time that they are due."""
+        if len(self.last) > 2 * self._state.records.total():  # Most were deleted or skipped.
+            self.last = {each for each in self.last if self._state.at(*each)}
+        self.last.update((each.partition, at) for each in ranges for at in range(each.start, each.end))
 
     def collect(self, now_ms: int, limit: int) -> int:
         """Add the ranges whose time has come. Looks at `limit` timers at most, and returns how many."""
@@ -66,7 +85,8 @@ class DueRanges:
             time_ms, partition, start = heappop(timers)
             each = self._state.at(partition, start)
             if each is not None and (each.start, each.state, each.time_ms) == (start, WAITING, time_ms):
-                self._add(side_lane(each) if each.history.is_suspect else Lane(partition), start)
+                main = Lane(partition, is_last=(partition, start) in self.last)
+                self._add(side_lane(each) if each.history.is_suspect else main, start)
         return count
 
     def first(self, lane: Lane, now_ms: int) -> Range | None:
@@ -87,6 +107,7 @@ class DueRanges:
         """Note that the lane's first range has been dealt with, in whole or in part."""
         sweep = self._lanes[lane] = self._lanes.pop(lane)
         position = heappop(sweep.heap)
+        self.last.discard((lane.partition, position[1]))
         if not self._oldest_first:
             sweep.position = position
 

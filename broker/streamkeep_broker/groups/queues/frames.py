@@ -19,6 +19,7 @@ from crc32c import crc32c
 
 from streamkeep_broker.groups.queues.spans import plain_due_ms
 from streamkeep_broker.groups.queues.state import NO_KEY
+from streamkeep_common.due_header import due_of
 from streamkeep_common.errors import BatchTooLargeError, CorruptDataError, InvalidBatchError
 from streamkeep_common.limits import KIB, MAX_RECORDS_BYTES, MIB
 from streamkeep_common.queues import DUE_HEADER, is_letter_of
@@ -167,6 +168,15 @@ class Frame:
             except CorruptDataError:  # The worker that gets these records reports this.
                 self._may_have_due_times = False
         return {}
+
+    def due_ms(self, offset: int, max_wait_ms: int) -> int:
+        """Return the due time of the record at `offset`, or 0 if it has none that a worker would accept."""
+        if self._may_have_due_times:
+            with suppress(ValueError, CorruptDataError):  # The worker that gets the record reports these.
+                columns, index = self._columns, bisect_left(self.offsets, offset)
+                due_ms = due_of(columns.headers.get(index, ())) or 0
+                return due_ms if due_ms - columns.timestamps_ms[index] <= max_wait_ms else 0
+        return 0
 
     @cached_property
     def _may_have_due_times(self) -> bool:

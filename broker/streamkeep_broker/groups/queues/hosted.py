@@ -30,7 +30,11 @@ from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnknownTopicError
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
+from streamkeep_common.image.features import (
+    PACE_FEATURE_LEVEL,
+    RECOVERY_FEATURE_LEVEL,
+    SCHEDULE_FEATURE_LEVEL,
+)
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.mirroring import skipped_offsets
 from streamkeep_common.queues import (
@@ -133,6 +137,14 @@ class HostedQueue:
     def is_extended(self) -> bool:
         """Whether the cluster's feature level allows storing totals, and the history of each record."""
         return self._environment.topics.image.feature_level >= RECOVERY_FEATURE_LEVEL
+
+    @property
+    def letters_start_offset(self) -> int | None:
+        """The offset in the dead-letter topic below which this queue's letters are finished, if known."""
+        if (cursor := self.state.cursors.get(DEAD_LETTERS)) is None:
+            return None
+        redriven = self.state.first(DEAD_LETTERS)
+        return self.dispatcher.letters.first_from(cursor.offset) if redriven is None else redriven.start
 
     def start(self) -> None:
         self._tasks.spawn(self._run)
@@ -473,6 +485,9 @@ class HostedQueue:
         self.dispatcher.gaps, self.dispatcher.end_of_log = _failover_gaps(topic), self._end_of_log
         has_schedule = image.feature_level >= SCHEDULE_FEATURE_LEVEL
         self.dispatcher.allow_sleep(_max_wait_ms(topic, self.group.name) if topic and has_schedule else None)
+        self.dispatcher.pace.takes_pauses = (
+            image.feature_level >= PACE_FEATURE_LEVEL and not self.definition.share_group
+        )
         self.reader.reads_ahead = bool(self.links)
         self.reader.follow(topic_ids)
 

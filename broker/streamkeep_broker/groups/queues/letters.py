@@ -31,6 +31,10 @@ class Letters:
         while self._runs and self._runs[0][1] <= offset:
             self._runs.popleft()
 
+    def first_from(self, offset: int) -> int:
+        """Return the first offset from `offset` on that is a letter, or is not scanned yet."""
+        return max(offset, next((start for start, end in self._runs if end > offset), self.scanned))
+
     def count(self, start: int, end: int) -> int:
         """Return the number of letters between two offsets. Any offset that is not scanned yet may be one."""
         if start >= end:

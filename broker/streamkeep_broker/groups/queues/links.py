@@ -11,6 +11,7 @@ from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_common.errors import InvalidRequestError
 from streamkeep_common.limits import MAX_PARTITIONS_PER_TOPIC, MIB
+from streamkeep_common.queue_pace import MAX_PAUSE_MS, MAX_REASON_CHARACTERS
 from streamkeep_common.queues import (
     DEFAULT_MAX_FAILURES,
     DEFAULT_MAX_LOSSES,
@@ -36,6 +37,17 @@ A member that follows the protocol stays well below this limit.
 def share_outcomes(settlement: Settlement) -> list[str]:
     """Return the names of the settlement's outcomes that only a share group's queue has."""
     return [each for each in ("discarded", "rejected", "exhausted") if settlement.HasField(each)]
+
+
+def _check_pause(settlement: Settlement) -> None:
+    pause = settlement.pause
+    if check_ranges(pause.jobs) > sum(settlement.released.lengths):
+        raise InvalidRequestError("the records that pause a queue must be released")
+    if not 0 < pause.duration_ms <= MAX_PAUSE_MS or len(pause.reason) > MAX_REASON_CHARACTERS:
+        raise InvalidRequestError(
+            f"a pause lasts from 1 to {MAX_PAUSE_MS} ms, and its reason has at most "
+            f"{MAX_REASON_CHARACTERS} characters"
+        )
 
 
 class QueueStream(MemberStream, Protocol):
@@ -147,6 +159,8 @@ class Link:
                 raise InvalidRequestError(f"each released range needs a delay of at most {MAX_DELAY_MS} ms")
             if len(each.release_due_times_ms) not in (0, len(delays_ms)):
                 raise InvalidRequestError("give a due time for each released range, or for none")
+            if each.HasField("pause"):
+                _check_pause(each)
             if self.unapplied + count > MAX_UNAPPLIED:
                 raise InvalidRequestError(
                     "the member has acknowledged, retried or released more records than one member can have "

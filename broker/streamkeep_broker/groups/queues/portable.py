@@ -15,6 +15,7 @@ from typing import NamedTuple
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from streamkeep_broker.groups.queues.dispatcher import Limits
+from streamkeep_broker.groups.queues.pace import is_restorable
 from streamkeep_broker.groups.queues.span_index import SpanIndex
 from streamkeep_broker.groups.queues.spans import MAX_SPANS, MAX_WIDTH, Span, SpanId, decode_span
 from streamkeep_broker.groups.queues.state import (
@@ -186,6 +187,7 @@ def checking(change: QueueChange, partition_count: int, *, orders_by_key: bool) 
         all(DEAD_LETTERS <= each < partition_count for each in ends),
         f"it has a partition that the topic, with {partition_count}, does not have",
     )
+    _require(is_restorable(change.pace), "its rate or its pause is out of range")
     _check_spans(change, ends)
     yield from _check_rows(change, ends, orders_by_key=orders_by_key)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from streamkeep_broker.groups.group import Group, GroupKind
+from streamkeep_broker.groups.group import Group, GroupKind, Offset
 from streamkeep_broker.groups.membership import check_join, check_name
 from streamkeep_broker.groups.pending_offsets import is_committing
 from streamkeep_broker.groups.queues.frames import FrameCache
@@ -38,8 +38,12 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import QUEUES_FEATURE_LEVEL, TopicImage
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
+from streamkeep_common.image.features import (
+    RECOVERY_FEATURE_LEVEL,
+    SCHEDULE_FEATURE_LEVEL,
+)
 from streamkeep_common.mirroring import check_mirror_version
+from streamkeep_common.queue_pace import check_rate
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     PROTOCOL_TYPE,
@@ -58,6 +62,7 @@ from streamkeep_proto.v1.queues_pb2 import (
     QueueChange,
     QueueDefinition,
     QueueOffsets,
+    QueueRate,
     RestoreQueue,
 )
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarkersRequest
@@ -94,6 +99,15 @@ class Queues:
                 f"there is no queue {name}", advice="`streamctl queue list` shows the existing queues."
             )
         return self._hosted[name]
+
+    def letter_offsets(self, name: str) -> dict[tuple[bytes, int], Offset]:
+        """Return a queue's position in its dead-letter topic, for which that topic's `retain_for` waits.
+
+        It is not committed, because lag, resets and mirrors take a queue's offsets for those of its jobs.
+        """
+        if (queue := self._hosted.get(name)) is None or (offset := queue.letters_start_offset) is None:
+            return {}
+        return {(queue.state.header.dead_letters_id, 0): Offset(offset, 0, "", 0)}
 
     # --- lifecycle ---
 
@@ -305,6 +319,8 @@ class Queues:
     def _check_replacement(self, name: str, request: RestoreQueue) -> TopicImage | None:
         """Raise unless the queue may be restored. Returns its topic, or None if it keeps its own state."""
         needed = SCHEDULE_FEATURE_LEVEL if request.state.spans else RECOVERY_FEATURE_LEVEL
+        if request.state.HasField("pace"):
+            self.check_rate(name, request.queue.definition, request.state.pace.rate)
         if (level := self._environment.topics.image.feature_level) < needed:
             raise UnsupportedFeatureError(f"restoring a queue needs feature level {needed}, not {level}")
         # A copy on a mirror follows its original when that is redefined.
@@ -337,7 +353,20 @@ class Queues:
     def pause(self, name: str, *, is_paused: bool) -> None:
         queue = self.find(name)
         queue.state.header.is_paused = is_paused
+        if not is_paused:
+            queue.dispatcher.pace.end_pauses()
         queue.flush()
+
+    def set_rate(self, name: str, rate: QueueRate) -> None:
+        queue = self.find(name)
+        self.check_rate(name, queue.definition, rate)
+        queue.dispatcher.pace.set_rate(rate)
+        queue.flush()
+
+    def check_rate(self, name: str, definition: QueueDefinition, rate: QueueRate) -> None:
+        check_rate(rate, self._environment.topics.image.feature_level)
+        if definition.share_group:  # Its members are brokers, whose leases are not the starts of jobs.
+            raise InvalidGroupRequestError(f"queue {name} belongs to a share group, so it cannot have a rate")
 
     def redrive(self, name: str, end: DeadLetterEnd, *, discards: bool = False) -> int:
         """Redeliver the records below `end` in the queue's dead-letter topic, or skip them if `discards`.

@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, fields, replace
 from heapq import heappush
 from itertools import accumulate, groupby
@@ -20,7 +21,7 @@ from operator import add, sub
 from typing import NamedTuple
 
 from streamkeep_broker.groups.queues.spans import Span, SpanId, decode_span
-from streamkeep_proto.v1.queues_pb2 import QueueChange
+from streamkeep_proto.v1.queues_pb2 import QueueChange, QueuePace
 
 WAITING = 0
 FINISHED = -1
@@ -127,6 +128,8 @@ class Header:
     blocked: int | None = None
     worked_in_mirror: int = 0
     letters: int = 0
+    pace: QueuePace | None = None
+    """It is replaced and never modified, because copies of the header share it."""
 
 
 _EXTENDED_FIELDS = (
@@ -423,6 +426,7 @@ def without_extensions(change: QueueChange) -> QueueChange:
 
 def decode_header(change: QueueChange) -> Header:
     header = Header(**{each.name: getattr(change, each.name) for each in fields(Header)})
+    header.pace = deepcopy(change.pace) if change.HasField("pace") else None  # It would keep `change` alive.
     return header if change.HasField("blocked") else replace(header, blocked=None)
 
 

@@ -55,6 +55,10 @@ class Workers:
     def __init__(self, state: QueueState) -> None:
         self.open: dict[Worker, None] = {}
         """The workers that can take more of the current partition, in the order in which they are served."""
+        self.allowance: int | None = None
+        """How many more records the queue's pace allows in this turn, or None for any number."""
+        self._retry_allowance, self._is_owed_new = 0, False
+        """Like a worker's `retry_room` and `is_owed_new`, for the allowance."""
         self._is_filtered = False
         self._line: list[Worker] = []
         self._state = state
@@ -63,7 +67,7 @@ class Workers:
         self._max_failures, self._max_losses = DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
         self._draining: set[Worker] = set()
 
-    def begin(self, offers: Mapping[str, Offer], now_ms: int) -> None:
+    def begin(self, offers: Mapping[str, Offer], now_ms: int, allowance: int | None = None) -> None:
         """Start a turn. `offers` has every member that wants records, even if it has no room now."""
         state, known = self._state, self._workers
         self._workers = {each: known.get(each) or Worker(each) for each in offers}
@@ -80,11 +84,29 @@ class Workers:
                 worker.draining_since_ms = None
             self._bits |= holder_bit(number)
             self._isolating += is_isolating
-        self._draining = set()
+        if allowance != 0:  # A suspect goes on waiting for its worker between two leases.
+            self._draining = set()
         has_room = (each for each in self._workers.values() if each.room > 0 and each.room_bytes > 0)
         self._line = [] if state.header.is_paused else list(has_room)
         self._is_filtered = any(each.partitions for each in self._line)
         self._open(self._line)
+        self.allowance = allowance
+        if allowance is not None:
+            self._retry_allowance = (allowance + (not self._is_owed_new)) // 2
+            self._fit_into(allowance)
+
+    def _fit_into(self, allowance: int) -> None:
+        """Leave no worker more room than all have together."""
+        self.allowance = allowance
+        if not allowance:
+            self.open = {}
+        for worker in self.open:
+            worker.room = min(worker.room, allowance)
+            worker.retry_room = min(worker.retry_room, self._retry_allowance)
+
+    def has_free(self, offers: Mapping[str, Offer]) -> bool:
+        """Return whether some worker could take another record, were it not for the allowance."""
+        return any(each.leased < offers[each.member_id].capacity for each in self._line)
 
     def turn_to(self, partition: int) -> None:
         """Choose only among the workers that take this partition, until the next call."""
@@ -97,6 +119,8 @@ class Workers:
 
     def share_of(self, count: int) -> int:
         """Return how many of `count` records each worker should get, so that all have some."""
+        if self.allowance is not None:
+            count = min(count, self.allowance)
         return max(1, -(-count // max(1, len(self.open))))
 
     def next(self) -> Worker:
@@ -135,6 +159,10 @@ class Workers:
             del self.open[worker]
             if worker.room > 0 and worker.room_bytes > 0:
                 self.open[worker] = None
+        if self.allowance is not None:
+            self._retry_allowance -= count
+            self._is_owed_new = not is_new
+            self._fit_into(self.allowance - count)
 
     def tried_after(self, tried: int, number: int) -> int:
         """Add a holder to the set of those that have tried a record. Once all have, a new round begins."""

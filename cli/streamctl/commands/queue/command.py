@@ -46,6 +46,25 @@ until_option = click.option(
 )
 
 
+def _checked_rate(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
+    if text is not None and text != "none":
+        from streamkeep_common.queue_pace import parse_rate
+
+        try:
+            parse_rate(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+    return text
+
+
+rate_option = click.option(
+    "--rate",
+    metavar="JOBS/PERIOD",
+    callback=_checked_rate,
+    help="How many jobs may start across all workers, such as 10/s, 500/m or 1/5s, or `none` for any number.",
+)
+
+
 def definition_options(function: F) -> F:
     """Add the options that define a queue, under the names of the SDK's arguments."""
     for option in (
@@ -83,15 +102,16 @@ def queue() -> None:
 @click.option(
     "--start", default="start", metavar="POSITION", help="Where to begin: start (default), end or @TIME."
 )
+@rate_option
 @cluster_options
 @pass_invocation
-def create(invocation: Invocation, /, *, name: str, start: str, **definition: Any) -> None:
+def create(invocation: Invocation, /, *, name: str, start: str, rate: str | None, **definition: Any) -> None:
     """Create a queue on a topic. Without this command, the first worker creates it with `--start start`.
 
     Name the queue in its topic's retain_for, so that retention never deletes an unfinished job.
 
     \b
-    streamctl queue create senders --topic webhooks
+    streamctl queue create senders --topic webhooks --rate 10/s
     streamctl queue create ledger --topic payments --order key --start end
     """
     from streamctl.connection import ask
@@ -101,8 +121,12 @@ def create(invocation: Invocation, /, *, name: str, start: str, **definition: An
     _check_definition(name, definition)
 
     async def run(cluster: Cluster) -> QueueInfo:
-        await cluster.admin.create_queue(name, start=question, **definition)
+        await cluster.admin.create_queue(
+            name, start=question, rate=None if rate == "none" else rate, **definition
+        )
         info = await cluster.admin.describe_queue(name)
+        if rate == "none" and info.pace.rate.jobs:
+            await cluster.admin.set_queue_rate(name, None)
         note_findings(await exposure(cluster.client, {info.definition.dead_letters: info.definition.topic}))
         return info
 
@@ -128,15 +152,17 @@ def _delay_or_none(context: click.Context, parameter: click.Parameter, text: str
 @click.option(
     "--dead-letters", metavar="TOPIC", help="The dead-letter topic. The old one must be dealt with."
 )
+@rate_option
 @cluster_options
 @pass_invocation
-def alter(invocation: Invocation, /, *, name: str, **given: Any) -> None:
-    """Change the definition of a queue that has no workers. No job is repeated or skipped.
+def alter(invocation: Invocation, /, *, name: str, rate: str | None, **given: Any) -> None:
+    """Change a queue's rate, or the definition of one that has no workers. No job is repeated or skipped.
 
     A new delay also applies to the jobs that wait for the old one. A new order does not apply to jobs that
     are already waiting. What is not given stays.
 
     \b
+    streamctl queue alter senders --rate 10/s
     streamctl queue alter ledger --order key
     """
     from streamctl.connection import ask
@@ -146,26 +172,34 @@ def alter(invocation: Invocation, /, *, name: str, **given: Any) -> None:
         for option, value in given.items()
         if value is not None
     }
-    if not changes:
-        raise click.UsageError("give --order, --delay or --dead-letters")
+    if not (changes or rate):
+        raise click.UsageError("give --rate, --order, --delay or --dead-letters")
 
     async def run(cluster: Cluster) -> QueueInfo:
-        old = (await cluster.admin.describe_queue(name)).definition
-        definition: dict[str, Any] = {
-            "order": "key" if old.orders_by_key else None,
-            "delay_ms": old.delay_ms if old.HasField("delay_ms") else None,
-            "dead_letters": old.dead_letters or None,
-        } | changes
-        _check_definition(name, {"topic": old.topic, **definition})
-        await cluster.admin.redefine_queue(name, **definition)
-        info = await cluster.admin.describe_queue(name)
-        if info.waiting and definition["order"] and not old.orders_by_key:
-            note(f"warning: the order does not apply to the {counted(info.waiting, 'job')} already waiting")
-        return info
+        if changes:
+            await _redefine(cluster, name, changes)
+        if rate:
+            await cluster.admin.set_queue_rate(name, None if rate == "none" else rate)
+        return await cluster.admin.describe_queue(name)
 
     for problem in ask(invocation, run).problems:
         note(f"warning: {problem}")
-    _report(invocation, name, f"changed queue {name}; start its workers with the new definition")
+    effect = "start its workers with the new definition" if changes else f"its rate limit is now {rate}"
+    _report(invocation, name, f"changed queue {name}; {effect}")
+
+
+async def _redefine(cluster: Cluster, name: str, changes: dict[str, Any]) -> None:
+    old = (await cluster.admin.describe_queue(name)).definition
+    definition: dict[str, Any] = {
+        "order": "key" if old.orders_by_key else None,
+        "delay_ms": old.delay_ms if old.HasField("delay_ms") else None,
+        "dead_letters": old.dead_letters or None,
+    } | changes
+    _check_definition(name, {"topic": old.topic, **definition})
+    await cluster.admin.redefine_queue(name, **definition)
+    info = await cluster.admin.describe_queue(name)
+    if info.waiting and definition["order"] and not old.orders_by_key:
+        note(f"warning: the order does not apply to the {counted(info.waiting, 'job')} already waiting")
 
 
 def _check_definition(name: str, definition: dict[str, Any]) -> None:
@@ -248,7 +282,7 @@ def pause(invocation: Invocation, /, *, name: str) -> None:
 @cluster_options
 @pass_invocation
 def resume(invocation: Invocation, /, *, name: str) -> None:
-    """Resume delivering the jobs of a paused queue."""
+    """Resume delivering the jobs of a queue that an operator or a handler has paused."""
     from streamctl.connection import ask
 
     ask(invocation, lambda cluster: cluster.admin.resume_queue(name))

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from streamkeep_proto.v1.broker_pb2 import ListedOffset, LogDirReplica
     from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
     from streamkeep_proto.v1.groups_pb2 import GroupListing
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 _Lookup = tuple[TopicPartition, int]
 
@@ -95,11 +96,9 @@ async def _readers(cluster: Cluster, policies: Mapping[str, Policy], *, only_nam
             found[name, topic] = Reader(name, "group", policies[topic])
     queues = [name for name, each in listed.items() if each.protocol_type == QUEUE_PROTOCOL_TYPE]
     for info in await describe_queues(cluster, queues):
-        if info.partitions and (policy := policies.get(info.definition.topic)):
-            name = info.definition.share_group or info.queue
-            offsets = {each.partition: each.start_offset for each in info.partitions}
-            count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
-            found[name, policy.topic] = Reader(name, _kind(listed[info.queue]), policy, offsets, count)
+        found |= {
+            (it.name, it.policy.topic): it for it in _of_queue(info, _kind(listed[info.queue]), policies)
+        }
     for policy in policies.values():
         for name in policy.named:
             kind = _kind(listed[name]) if name in listed else ""
@@ -112,6 +111,18 @@ def _kind(group: GroupListing) -> str:
     if group.share_group or is_share_group(group):
         return "share group"
     return "queue" if group.protocol_type == QUEUE_PROTOCOL_TYPE else "group"
+
+
+def _of_queue(info: QueueInfo, kind: str, policies: Mapping[str, Policy]) -> Iterator[Reader]:
+    """Yield the queue as a reader of its topic, and of a dead-letter topic that names it in `retain_for`."""
+    name = info.definition.share_group or info.queue
+    if info.partitions and (policy := policies.get(info.definition.topic)):
+        offsets = {each.partition: each.start_offset for each in info.partitions}
+        count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
+        yield Reader(name, kind, policy, offsets, count)
+    letters = policies.get(info.definition.dead_letters)
+    if letters and name in letters.named and info.HasField("letters_start_offset"):
+        yield Reader(name, kind, letters, {0: info.letters_start_offset})
 
 
 def _of_commits(

@@ -243,6 +243,7 @@ def _of_queues(due: RestorePoint, latest: RestorePoint, groups: Groups) -> Itera
         elif each.HasField("queue_state") and (
             copy is None
             or copy.is_paused not in (state.is_paused, newest[each.group].is_paused)
+            or copy.pace.rate not in (state.pace.rate, newest[each.group].pace.rate)
             or (each.queue.dead_letters in compared and copy.redrive_offset < state.redrive_offset)
         ):
             yield codes.QUEUE_DIFFERS(group=each.group)

@@ -20,7 +20,7 @@ from streamkeep.mirror.progress.queue_states import jobs_at_risk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import PACE_FEATURE_LEVEL, RECOVERY_FEATURE_LEVEL
 from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
 from streamkeep_common.packed_queues import join
 from streamkeep_common.share_groups import owning_group
@@ -59,6 +59,8 @@ class CopiedGroups(NamedTuple):
     """Below feature level 11, the groups that were moved back, although they may have committed there."""
     kept_configs: list[str]
     """The share groups that keep other configs than the source's."""
+    unlimited_queues: Sequence[str] = ()
+    """The work queues that lose their rate, because the destination's feature level is too low."""
 
 
 async def commit_groups(
@@ -93,6 +95,7 @@ async def commit_groups(
     ordered = list(groups.values())
     if unpacks:
         await _unpack(client, ordered)
+    unlimited = await _drop_unsupported_paces(client, ordered)
     is_delicate = any(it.HasField("queue_state") or _would_rewind(it, current[it.group]) for it in ordered)
     if is_delicate and await feature_level(client) < RECOVERY_FEATURE_LEVEL:
         for group in ordered:
@@ -108,7 +111,9 @@ async def commit_groups(
         copied.forget_others(groups, mirrors.values())
     copy.result.rewound.difference_update(copy.result.active, copy.result.failed)
     copy.result.active.sort()
-    return copy.result._replace(failed=shared.failed | copy.result.failed, kept_configs=shared.kept)
+    return copy.result._replace(
+        failed=shared.failed | copy.result.failed, kept_configs=shared.kept, unlimited_queues=unlimited
+    )
 
 
 async def feature_level(client: Client) -> int:
@@ -126,6 +131,17 @@ async def _unpack(client: Client, groups: Sequence[GroupPoint]) -> None:
             _logger.warning("cannot unpack the state of queue %s: %s", group.group, error)
         else:
             group.is_queue_whole = True
+
+
+async def _drop_unsupported_paces(client: Client, groups: Sequence[GroupPoint]) -> list[str]:
+    """Remove rates and handlers' pauses if the cluster cannot load them. Returns the queues with a rate."""
+    paced = [each for each in groups if each.queue_state.HasField("pace")]
+    if not paced or await feature_level(client) >= PACE_FEATURE_LEVEL:
+        return []
+    limited = [each.group for each in paced if each.queue_state.pace.rate.jobs]
+    for group in paced:
+        group.queue_state.ClearField("pace")
+    return limited
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:

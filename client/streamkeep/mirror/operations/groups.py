@@ -69,6 +69,7 @@ def _of_outcome(copied: CopiedGroups) -> Iterator[Finding]:
     for kind, groups in (
         (codes.GROUP_ACTIVE, copied.active),
         (codes.GROUP_REWOUND, copied.rewound),
+        (codes.QUEUE_UNLIMITED, copied.unlimited_queues),
         (codes.QUEUE_KEPT, copied.kept_queues),
         (codes.GROUP_CONFIGS_KEPT, copied.kept_configs),
     ):

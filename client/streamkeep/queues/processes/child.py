@@ -20,7 +20,7 @@ from streamkeep._program.stop_signals import handling_signals
 from streamkeep.producer.started import flush_all
 from streamkeep.queues.copies import JobCopy, RawJob
 from streamkeep.queues.hooks import Around, Initializer, surrounded, warn_of_shared_state
-from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
+from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.processes.messages import LENGTH, READY, UNPREPARED, Report, decode_job, framed
 from streamkeep.queues.results import complete, deciding_error
 from streamkeep.queues.threads import Handler, HandlerThread
@@ -109,6 +109,9 @@ class ChildJob(JobCopy[Any, Any]):
 
     def postpone(self, *, after_ms: float) -> _Stored:
         return self._settle(Postpone(after_ms=after_ms))
+
+    def pause_queue(self, reason: str = "", *, after_ms: float) -> _Stored:
+        return self._settle(PauseQueue(reason, after_ms=after_ms))
 
     def reject(self, reason: str = "") -> _Stored:
         return self._settle(Reject(reason))

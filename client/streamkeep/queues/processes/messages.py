@@ -16,7 +16,7 @@ from io import BytesIO
 from typing import Any, NamedTuple
 
 from streamkeep.queues.copies import RawJob
-from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
+from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.letters import error_message
 from streamkeep.queues.results import UnusableResult, deciding_error
 from streamkeep.queues.tracebacks import follows_another, set_traceback, traceback_of
@@ -28,7 +28,7 @@ READY = b""
 UNPREPARED = b"unprepared"
 MAX_REPORT_BYTES = MIB
 _MAX_TEXT = 16 * KIB
-_KNOWN = (Retry, Reject, Postpone, UnusableResult, LeaseLostError)
+_KNOWN = (Retry, Reject, PauseQueue, Postpone, UnusableResult, LeaseLostError)
 """The exceptions that keep their meaning in the other process."""
 
 
@@ -99,7 +99,7 @@ class Report(NamedTuple):
     def error(self) -> Exception:
         """Return an exception with the same meaning, class name and text, and the traceback as a note."""
         kind: Any = next((each for each in _KNOWN if each.__name__ == self.kind), ChildError)
-        delay = {"after_ms": self.after_ms} if kind in (Retry, Postpone) else {}
+        delay = {"after_ms": self.after_ms} if issubclass(kind, Retry | Postpone) else {}
         if kind.__name__ != self.type_name:
             kind = type(self.type_name, (kind,), {"__module__": "builtins"})
         error: Exception = kind(self.message, **delay)
