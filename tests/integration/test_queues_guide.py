@@ -181,3 +181,31 @@ def test_later_jobs_wait_and_the_advice_on_another_definition_keeps_them(typist)
     queue_command(typist, re.search("`streamctl queue (alter .*)`", refusal)[1])
     described = queue_command(typist, "describe remind")
     assert (described["order"], described["waiting"] + described["acknowledged"]) == ("key", 3)
+
+
+PAUSING_WORKER = """
+import os
+from streamkeep.blocking import PauseQueue, QueueConsumer
+
+def refuse(job):
+    raise PauseQueue("429 from the partner", after_ms=600_000)
+
+if __name__ == "__main__":
+    with QueueConsumer(os.environ["STREAMKEEP_BOOTSTRAP"], "calls", queue="calls") as queue:
+        queue.run(refuse, processes=1, until="idle")
+"""
+
+
+def test_commands_change_and_show_a_rate_and_the_pause_of_a_child_process(typist):
+    new_topic(typist, "calls", "one")
+    queue_command(typist, "create calls --topic calls --rate 600/m")
+    (typist.home / "pausing.py").write_text(PAUSING_WORKER)
+    typist.shell(".venv/bin/python pausing.py")
+    shown = queue_command(typist, "describe calls")
+    assert (shown["rate"], shown["state"], shown["pause_reason"]) == (
+        "600/m",
+        "paused",
+        "429 from the partner",
+    )
+    queue_command(typist, "alter calls --rate none")
+    assert queue_command(typist, "describe calls")["rate"] is None

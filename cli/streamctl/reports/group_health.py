@@ -119,6 +119,8 @@ def lag_of(
     If the group is a `queue` whose oldest job waits for its due time, the positions stay at that job. Its
     backlog counts instead, which has an old record if it exceeds the last minute's records.
     """
+    if queue is not None and queue.pace.held_back:  # The queue's own notice says why its jobs wait.
+        return Lag(queue.pace.held_back, is_behind=False)
     known = {each: offset for each, offset in positions.items() if each in ends and each in recent}
     if queue is not None and _waits_for_later_job(queue):
         recent_count = sum(ends[each] - recent[each] for each in known if recent[each] >= 0)

@@ -261,6 +261,9 @@ QUEUE_NEAR_LIMIT = _notice(
     category="queue",
     template="its retried, postponed or blocked jobs are at half of their limit or more",
 )
+QUEUE_LIMITED = _notice("queue-limited", category="queue", template="{reason}")
+QUEUE_PAUSED = _notice("queue-paused", category="queue", template="{reason}")
+QUEUE_PAUSING = _notice("queue-pausing", category="queue", template="{reason}")
 
 # --- Streams applications ---
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.mirrors import findings
 from streamctl.reports.problems import HealthKind, Problem
+from streamctl.reports.queue_pace import is_limited, is_prolonged, pace_text
 from streamctl.reports.queues import list_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -145,6 +146,9 @@ def of_queue(info: QueueInfo) -> Iterator[Problem]:
         yield kinds.QUEUE_AT_LIMIT.of(info.queue)
     elif info.is_near_limit:
         yield kinds.QUEUE_NEAR_LIMIT.of(info.queue)
+    if reason := pace_text(info):
+        paused = kinds.QUEUE_PAUSING if is_prolonged(info) else kinds.QUEUE_PAUSED
+        yield (kinds.QUEUE_LIMITED if is_limited(info) else paused).of(info.queue, reason=reason)
     if info.problems:
         yield kinds.QUEUE_FAILING.of(info.queue, reason=info.problems[0])
 

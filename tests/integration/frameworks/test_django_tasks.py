@@ -120,6 +120,16 @@ def test_a_coroutine_is_cancelled_at_its_limit_and_a_requested_retry_is_not_repo
     assert sorted(each["error.type"] for each in project.letters()) == [b"Retry", b"TimeoutError"]
 
 
+@pytest.mark.parametrize("flag", ["--concurrency=2", "--processes=1"])
+def test_a_task_can_pause_its_queue_without_failing(project, flag):
+    project.run("call_partner.enqueue()")
+    project.manage("streamkeep_worker", "--until-idle", flag)
+    with blocking.Admin(project.cluster.bootstrap) as admin:
+        info = admin.describe_queue(f"{project.prefix}default")
+    assert info.pace.paused_for_ms and info.pace.pause_reason == "the partner is down"
+    assert [each[2] for each in project.take_events("task_finished")] == ["READY"]
+
+
 def test_a_task_that_one_test_has_patched_is_known_to_the_next(project):
     program = """
 from unittest import mock

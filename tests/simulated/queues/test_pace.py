@@ -171,7 +171,8 @@ def test_jobs_that_always_pause_the_queue_run_after_all_others(order, rate):
         await world.send([b"bad"] * 3 + [b"good"] * 40, keys=numbered(3) + [b"hot"] * 40)
         async with world.working(calls.handle, concurrency=2, order=order):
             await calls.reach(46)
-        assert [job.value for job in calls.jobs[:43]].count(b"good") == 40
+        # The last good job may start together with a bad one.
+        assert [job.value for job in calls.jobs[:44]].count(b"good") == 40
 
     on_cluster(story)
 

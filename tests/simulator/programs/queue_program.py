@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass
 
-from streamkeep import Producer, QueueConsumer, Reject, Retry
+from streamkeep import PauseQueue, Producer, QueueConsumer, Reject, Retry
 from streamkeep.errors import (
     LeaseLostError,
     ProducerFencedError,
@@ -25,6 +25,7 @@ FAULTS = (*IN_HANDLERS, *FROM_OUTSIDE)
 MAX_PROCESSING_MS = 1_500
 EXPECTED_ENDS = (
     LookupError,
+    PauseQueue,
     TimeoutError,
     asyncio.CancelledError,
     LeaseLostError,
@@ -56,11 +57,14 @@ def is_expected_end(error):
 
 
 class QueueProgram:
-    """`kill` ends the program's process. `options` are the queue's definition and limits."""
+    """`kill` ends the program's process. `options` are the queue's definition and limits.
 
-    def __init__(self, name, plan, client, ledger, *, kill, options):
+    `pause_ms` returns for how long the next job pauses the queue, or 0.
+    """
+
+    def __init__(self, name, plan, client, ledger, *, kill, options, pause_ms):
         self._name, self._plan, self._client, self._ledger, self._kill = name, plan, client, ledger, kill
-        self._countdown = plan.countdown
+        self._countdown, self._pause_ms = plan.countdown, pause_ms
         self._queue = QueueConsumer(
             client,
             INPUT,
@@ -102,6 +106,8 @@ class QueueProgram:
             await self._handle(job)
         except Reject:
             await job.reject()
+        except PauseQueue as pause:
+            await job.pause_queue(after_ms=pause.after_ms)
         except Retry:
             await job.retry()
         else:
@@ -116,6 +122,8 @@ class QueueProgram:
             await self._fail(self._plan.fault)
             return
         await asyncio.sleep(self._client.rng.choice((0.0, 0.01, 0.1)))
+        if pause_ms := self._pause_ms():
+            raise PauseQueue(after_ms=pause_ms)
         if job.value.endswith(b":bad"):
             raise Reject
         if job.value.endswith(b":flaky") and job.delivery_count == 1:

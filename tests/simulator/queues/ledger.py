@@ -4,6 +4,7 @@ Records are identified by their partition and offset, and a delivery by those an
 checks run inside the simulated processes, so the first violation is kept for the story to raise.
 """
 
+import asyncio
 from collections import Counter
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
@@ -16,6 +17,7 @@ from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_common.queues import DEAD_LETTERS, offsets_in, unpack_ranges
 from tests.simulator.violation import InvariantError
+from tests.support.rates import largest_burst
 
 COMPLETE = "every committed record is processed or has a dead letter, and no aborted one is delivered"
 EXCLUSIVE = "no record is leased after its acknowledgement was answered"
@@ -28,8 +30,11 @@ EXACTLY_ONCE = "with transactions, each input has exactly one committed result"
 LETTER_FIRST = "a job is settled as dead only after its letter is stored"
 PROCESSED = "only a job whose handler succeeded is acknowledged"
 ACCOUNTED = "the counts of a description add up to the records produced"
+LIMITED = "the leases of all hosts together stay within the rate and its burst"
+PAUSED = "nothing is leased during a pause that a host has confirmed"
 
 ABORTED = b"aborted"
+ROUNDING_S = 0.002
 
 
 def delivery_of(job):
@@ -49,6 +54,9 @@ class Ledger:
         self.succeeded = {}
         """The value of each delivery whose handler ran to its end."""
         self._is_ordered, self._delay_ms = order == "key", delay_ms
+        self.rate_per_s = None
+        """The highest rate that the queue is given."""
+        self._lease_times_s, self._paused_until_s = [], 0
         self._violation = None
         self._arrivals, self._releases = Counter(), Counter()
         self._retries, self._answered_retries = Counter(), Counter()
@@ -74,6 +82,9 @@ class Ledger:
         )
         missing = self.written - set(self.succeeded.values()) - set(letters)
         self.require(not missing, COMPLETE, sorted(missing))
+        if self.rate_per_s:
+            burst = largest_burst(self._lease_times_s, self.rate_per_s)
+            self.require(burst <= 1 + self.rate_per_s * (0.1 + ROUNDING_S), LIMITED, burst)
         if results is not None:
             self.require(
                 sorted(results) == sorted(self.written), EXACTLY_ONCE, Counter(results).most_common(3)
@@ -106,14 +117,18 @@ class Ledger:
             self.require(
                 (letters := self._count_letters()) is None or letters >= self._dead, LETTER_FIRST, job
             )
-        if outcome == "released":
+        if outcome in ("released", "postponed"):
             self._releases[delivery_of(job)] += 1
         elif outcome == "retried":
             self._retries[job.partition, job.offset] += 1
         else:
             self._finished.add(_position(job))
 
-    def answered(self, settlement):
+    def answered(self, settlement, age_s):
+        if duration_ms := settlement.pause.duration_ms:
+            self.note("handler paused the queue")
+            until_s = asyncio.get_running_loop().time() - age_s + duration_ms / 1_000 - ROUNDING_S
+            self._paused_until_s = max(self._paused_until_s, until_s)
         for ranges in (settlement.acknowledged, settlement.dead):
             self._answered_acks |= offsets_in(unpack_ranges(ranges))
         self._answered_retries.update(offsets_in(unpack_ranges(settlement.retried)))
@@ -123,7 +138,8 @@ class Ledger:
     def checked_link(self, queue, link, response):
         """Check the leases as they are decided, but count a violation only if they are sent. A deposed host
         may decide anything, as long as it cannot store it."""
-        problems = []
+        now_s = asyncio.get_running_loop().time()
+        problems = [(PAUSED, now_s)] * (now_s < self._paused_until_s)
         for lease in response.queue.leases:
             for record in offsets_in(unpack_ranges(lease.ranges)):
                 problems += [(EXCLUSIVE, record)] * (record in self._answered_acks)
@@ -134,6 +150,7 @@ class Ledger:
         def send(*arguments):
             for invariant, detail in problems:
                 self.require(False, invariant, detail)
+            self._lease_times_s += [now_s] * sum(sum(each.ranges.lengths) for each in response.queue.leases)
             link.send(*arguments)
 
         return SimpleNamespace(send=send)
@@ -166,6 +183,8 @@ class Ledger:
             self._states.append(state)
             return
         self.note("queue loaded" + " with unfinished records" * bool(queue.state.range_count))
+        if (pace := queue.state.header.pace) is not None:
+            self.note("queue loaded with " + ("a pause" if pace.paused_until_ms else "a rate"))
         if queue.state.spans:
             self.note("queue loaded with sleeping jobs")
         self.require(state in self._states[self._last_stored :], REPLAYED, state)
@@ -204,9 +223,9 @@ def _worker_hooks(ledger):
         return ranges
 
     def receive(correct, member, response):
-        for settlement, _ in member._settlements._unanswered:
+        for settlement, sent_s in member._settlements._unanswered:
             if settlement.number <= response.queue.settled:
-                ledger.answered(settlement)
+                ledger.answered(settlement, member.client.clock.monotonic() - sent_s)
         correct(member, response)
 
     on_member = {"_receive_lease": receive_lease, "_finish": finish, "_give_up_jobs": give_up_jobs}

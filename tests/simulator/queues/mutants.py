@@ -11,6 +11,7 @@ from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.letter_writer import LetterWriter
+from streamkeep_broker.groups.queues.pace import Pace
 from streamkeep_broker.groups.queues.schedule import Schedule
 from streamkeep_broker.groups.queues.state import NO_KEY
 from streamkeep_broker.groups.queues.workers import Workers
@@ -144,6 +145,8 @@ MUTANTS = (
         "_add_ranges",
         skip_last_woken,
     ),
+    _mutant("rate-not-charged", "leases use none of a queue's rate", Pace, "_cost_us", lambda self, count: 0),
+    _mutant("pause-ignored", "a host confirms a pause and goes on leasing", Pace, "pause", lambda *_: None),
     _mutant(
         "retry-to-any-worker",
         "a retry may go to the worker that has just failed it",

@@ -55,6 +55,7 @@ REQUIRED = (
     *PROGRAMS_REQUIRED[-8:],
     *("queue host killed", "topic leader killed", "queue host isolated", "power cut", "stopped", "split"),
     *("snapshot written", "queue loaded with unfinished records", "queue loaded with sleeping jobs"),
+    *("handler paused the queue", "rate changed", "queue loaded with a pause", "queue loaded with a rate"),
     *shares.REQUIRED,
 )
 """Over a hundred seeds none of these may be zero."""
@@ -111,7 +112,13 @@ class Worker:
                 kill = partial(world.restarts.put_nowait, self)
                 program = asyncio.create_task(
                     QueueProgram(
-                        self.name, plan, client, world.ledger, kill=kill, options=world.options
+                        self.name,
+                        plan,
+                        client,
+                        world.ledger,
+                        kill=kill,
+                        options=world.options,
+                        pause_ms=world.pause_ms,
                     ).run()
                 )
                 await asyncio.wait([program])
@@ -138,6 +145,21 @@ class QueuesWorld:
         self.workers = [Worker(self, f"worker-{number}") for number in range(1, WORKERS + 1)]
         self.busy, self.surprises, self.is_healed = set(), [], False
         self.restarts = asyncio.Queue()
+        self._pace_rng = simulation.rng("pace")
+        self.ledger.rate_per_s = self._pace_rng.choice((None, None, 8, 30)) if is_faulty else None
+        self._pause_chance = self._pace_rng.choice((0, 0.08)) if is_faulty else 0
+
+    def pause_ms(self):
+        return self._pace_rng.choice((50, 500, 2_000)) if self._pace_rng.random() < self._pause_chance else 0
+
+    async def _change_rate(self):
+        while self.ledger.rate_per_s and not self.is_healed:
+            await asyncio.sleep(self._pace_rng.uniform(1, 4))
+            with suppress(StreamkeepError):
+                await self.admin.set_queue_rate(
+                    QUEUE, f"{self.ledger.rate_per_s}/{self._pace_rng.choice((1, 2))}s"
+                )
+                self.simulation.note("rate changed")
 
     async def play(self):
         cluster = self.cluster
@@ -158,9 +180,11 @@ class QueuesWorld:
             for worker in self.workers:
                 worker.start()
             restarting, writing = map(asyncio.create_task, (self._restart_killed(), self._write()))
+            changing = asyncio.create_task(self._change_rate())
             await (trouble(self, CLUSTER_FAULTS, self.rng) if self.is_faulty else asyncio.sleep(FAULTY_S / 2))
             self.is_healed = True
             await writing
+            await changing
             info = await self._drain()
             restarting.cancel()
             if self.shares:
@@ -184,7 +208,11 @@ class QueuesWorld:
                 await transaction.abort()
             self.ledger.other_offsets = 2
         await self.admin.create_queue(
-            QUEUE, INPUT, order=self.options["order"], delay_ms=self.options["delay_ms"]
+            QUEUE,
+            INPUT,
+            order=self.options["order"],
+            delay_ms=self.options["delay_ms"],
+            rate=self.ledger.rate_per_s and f"{self.ledger.rate_per_s}/s",
         )
 
     async def _write(self):

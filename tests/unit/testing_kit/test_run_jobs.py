@@ -8,7 +8,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import streamkeep
-from streamkeep.blocking import Admin, Postpone, Producer, ProducerInterceptor, QueueConsumer, Reject
+from streamkeep.blocking import (
+    Admin,
+    PauseQueue,
+    Postpone,
+    Producer,
+    ProducerInterceptor,
+    QueueConsumer,
+    Reject,
+)
 from streamkeep.errors import JobIdUnknownError
 from streamkeep.serializers import JSON, STR
 from streamkeep.testing import Cluster, ClusterError
@@ -72,6 +80,19 @@ def test_what_a_handler_sends_or_postpones_is_left_for_the_next_call(cluster):
     send(cluster, [b"parent"])
     assert run(cluster, handler) == [b"parent"]
     assert run(cluster) == [b"parent", b"child"]
+
+
+def test_jobs_wait_neither_for_a_rate_nor_for_a_handlers_pause(cluster):
+    def handler(job):
+        if job.value == b"refused":
+            raise PauseQueue(after_ms=3_600_000)
+
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_queue("q", "t", rate="1/h")
+        send(cluster, [b"refused", b"accepted"])
+        assert run(cluster, handler) == [b"refused", b"accepted"]
+        assert run(cluster) == [b"refused"]
+        assert admin.describe_queue("q").pace.rate.jobs == 1
 
 
 def test_an_exception_reaches_the_test_and_counts_as_a_failure(cluster):

@@ -7,7 +7,7 @@ from pathlib import Path
 from django.tasks import Task, signals, task
 from django.utils import timezone
 
-from streamkeep.blocking import Reject, Retry
+from streamkeep.blocking import PauseQueue, Reject, Retry
 
 
 def note(*event):
@@ -53,6 +53,11 @@ def succeed_at(context, attempt):
 @task
 def ask_again():
     raise Retry
+
+
+@task
+def call_partner():
+    raise PauseQueue("the partner is down", after_ms=600_000)
 
 
 @task
