@@ -182,6 +182,8 @@ class Dispatcher:
         self._limits = limits or Limits()
         self.schedule = Schedule(state, self._count_lost_sleepers)
         self.pace, self._max_wait_ms = Pace(state), MAX_DELAY_MS
+        self.max_letter_wait_ms = MAX_DELAY_MS
+        """For how long the dead-letter topic is sure to keep a redriven job."""
         self._workers = Workers(state)
         self._due = DueRanges(state, oldest_first=self._is_shared)
         self._rebuilding: dict[int, int] = {}
@@ -554,8 +556,7 @@ class Dispatcher:
         for lane in self._due.lanes(of_suspects=True):
             self._lease_due(turn, records, lane, is_sharing=False)
         if self._due.last and not self.pace.lets_others_go_first(now_ms):
-            for lane in self._due.last_lanes():
-                self._lease_due(turn, records, lane, is_sharing=True)
+            self._lease_last(turn, records, is_sharing=True)
         for lane in self._due.lanes(of_suspects=False):
             self._lease_due(turn, records, lane, is_sharing=not self._is_shared)
         self._rebuild_all(turn, records)
@@ -571,8 +572,7 @@ class Dispatcher:
         self.schedule.wake(now_ms, self._room_for_woken)  # The leases may have made room for the next turn.
         self.schedule.reread(records.span_frame)
         if self._due.last and self._is_open(turn) and not self._has_other_jobs(records, now_ms):
-            for lane in self._due.last_lanes():
-                self._lease_due(turn, records, lane, is_sharing=False)
+            self._lease_last(turn, records, is_sharing=False)
         if allowance is not None:
             leased = sum(map(len, turn.grants.values()))
             self.pace.end_turn(leased, now_ms, has_free_worker=self._workers.has_free(offers))
@@ -582,6 +582,11 @@ class Dispatcher:
         else:
             self._folding.advance(records.span_frame, now_ms, is_needed=self.is_near_limit)
         return turn
+
+    def _lease_last(self, turn: Turn, records: Records, *, is_sharing: bool) -> None:
+        """Lease the due records whose handlers have paused the queue."""
+        for lane in self._due.last_lanes():
+            self._lease_due(turn, records, lane, is_sharing=is_sharing)
 
     def _has_other_jobs(self, records: Records, now_ms: int) -> bool:
         """Return whether jobs that have not paused the queue are due, unread, or behind a running job."""
@@ -763,7 +768,9 @@ class Dispatcher:
         Under a rate, records that are not due wait here instead, because a lease would use up the rate.
         """
         if self._workers.allowance is not None:
-            due_ms, offsets = self._first_due_together(frame, offsets[: worker.room], turn.now_ms)
+            due_ms, offsets = self._first_due_together(
+                like.partition, frame, offsets[: worker.room], turn.now_ms
+            )
             if due_ms:
                 for start, end in consecutive(offsets):
                     early = like._replace(start=start, end=end, stored_ms=0)
@@ -782,11 +789,14 @@ class Dispatcher:
         self._note_grant(turn, worker, grant, offsets, is_new=not like.end)
         return len(offsets)
 
-    def _first_due_together(self, frame: Frame, offsets: Sequence[int], now_ms: int) -> tuple[int, list[int]]:
+    def _first_due_together(
+        self, partition: int, frame: Frame, offsets: Sequence[int], now_ms: int
+    ) -> tuple[int, list[int]]:
         """Return the first record's due time, or 0 if it is due, and the leading offsets that share it."""
+        limit_ms = self.max_letter_wait_ms if partition == DEAD_LETTERS else MAX_DELAY_MS
 
         def step_of(offset: int) -> int:
-            due_ms = frame.due_ms(offset, self._max_wait_ms)
+            due_ms = frame.due_ms(offset, min(limit_ms, self._max_wait_ms))
             return next_due_step(due_ms) if now_ms < due_ms <= now_ms + MAX_DELAY_MS else 0
 
         step_ms, together = next(groupby(offsets, step_of))

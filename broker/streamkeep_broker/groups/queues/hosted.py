@@ -485,6 +485,8 @@ class HostedQueue:
         self.dispatcher.gaps, self.dispatcher.end_of_log = _failover_gaps(topic), self._end_of_log
         has_schedule = image.feature_level >= SCHEDULE_FEATURE_LEVEL
         self.dispatcher.allow_sleep(_max_wait_ms(topic, self.group.name) if topic and has_schedule else None)
+        if (letters := self.dead_letter_topic) is not None:
+            self.dispatcher.max_letter_wait_ms = _max_wait_ms(letters, self.group.name)
         self.dispatcher.pace.takes_pauses = (
             image.feature_level >= PACE_FEATURE_LEVEL and not self.definition.share_group
         )
