@@ -145,7 +145,7 @@ class Scenario:
 
     async def offsets(self, _names: list[str], _options: Options) -> None:
         group = self.world.group()
-        for topic in list_offsets(group, group.offsets, self.world.host.topics):
+        for topic in list_offsets(group.offsets, group.offsets, self.world.host.topics):
             for each in topic.partitions:
                 self.lines.append(f"=> {topic.topic}-{each.partition} {each.offset} {each.metadata}".rstrip())
 

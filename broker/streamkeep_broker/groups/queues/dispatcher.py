@@ -181,9 +181,8 @@ class Dispatcher:
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self.schedule = Schedule(state, self._count_lost_sleepers)
-        self.pace, self._max_wait_ms = Pace(state), MAX_DELAY_MS
-        self.max_letter_wait_ms = MAX_DELAY_MS
-        """For how long the dead-letter topic is sure to keep a redriven job."""
+        self.pace = Pace(state)
+        self._max_wait_ms = self.max_letter_wait_ms = MAX_DELAY_MS  # How long each topic keeps a job.
         self._workers = Workers(state)
         self._due = DueRanges(state, oldest_first=self._is_shared)
         self._rebuilding: dict[int, int] = {}
