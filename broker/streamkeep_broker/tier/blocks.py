@@ -8,6 +8,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import NamedTuple, Self
 
 from streamkeep_broker.log.lookup import FoundOffset
@@ -44,6 +45,20 @@ class Place(NamedTuple):
             self.position,
             min(self.position + size_bytes + FRAME_HEADER_BYTES, block.position + block.size_bytes),
         )
+
+
+class Section(NamedTuple):
+    """The smallest run of frames that an index can locate: its first offset, and its bytes in the object."""
+
+    base_offset: int
+    span: range
+
+
+def sections_of(block: TierBlock) -> list[Section]:
+    """Return a block's sections in order. A block that an earlier release has uploaded is a single one."""
+    offsets = [block.base_offset + each for each in (0, *block.section_offsets)]
+    bounds = [block.position + each for each in (0, *block.section_positions, block.size_bytes)]
+    return [Section(at, range(*span)) for at, span in zip(offsets, pairwise(bounds), strict=True)]
 
 
 class Block:

@@ -11,7 +11,7 @@ from streamkeep_broker.log.read import LogSlice, segment_number
 from streamkeep_broker.log.segment.files import MAX_OFFSET
 from streamkeep_broker.tier.downloads import NotReadyError, Wake
 from streamkeep_broker.tier.lookups import Lookups
-from streamkeep_broker.tier.remote_log import RemoteLog
+from streamkeep_broker.tier.remote_log import SCATTERED_BYTES, RemoteLog
 from streamkeep_broker.tier.replica import Replica
 from streamkeep_broker.tier.state import (
     ONLY_ON_DISK,
@@ -331,8 +331,8 @@ class PartitionTier:
         self._forget_damage(range(max(self.log.log_start_offset, self.pointer.end_offset), MAX_OFFSET))
         self._recheck_at_s = now_s + RECHECK_S
         for offset in list(self._damages.values()):
-            try:
-                self.read(offset, max_bytes=1, end_offset=MAX_OFFSET)
+            try:  # A smaller read would check only a section of the block that has failed.
+                self.read(offset, max_bytes=SCATTERED_BYTES + 1, end_offset=MAX_OFFSET)
             except NotReadyError:
                 self._recheck_at_s = now_s
             except (DamagedObjectError, NotLeaderError):

@@ -1,12 +1,14 @@
 """The part of a partition's log that is in the bucket: its manifest, and reads and lookups in its objects.
 
 A reader gets whole blocks, and some in advance, if it is fast or the broker has room to hold them for it.
-Otherwise only the part of a block that it has asked for is downloaded.
+Otherwise only the part of a block that it has asked for is downloaded. A *scattered* read, such as a work
+queue's for one job, gets only the section of the block that has its offset, and nothing in advance.
 """
 
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -17,11 +19,11 @@ from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.read import LogSlice
-from streamkeep_broker.tier.blocks import Block, Place, may_be_later
+from streamkeep_broker.tier.blocks import Block, Place, may_be_later, sections_of
 from streamkeep_broker.tier.downloads import HELD_S, Downloads, NotReadyError, Wake, Wanted
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import OffsetNotAvailableError
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.tier.manifests import Loaded, covered_by, entry_number, load_manifest
 from streamkeep_common.tier.names import partition_folder
@@ -38,6 +40,10 @@ LOOKUP_TIMEOUT_S = 5.0
 FAST_BYTES, PAUSE_S = 16 * MIB, 1.0
 """A reader is fast once it has read this much, which is more than it buffers, without such a pause."""
 MAX_BOOKMARKS = 32
+SCATTERED_BYTES = 512 * KIB
+"""A reader is scattered until it has asked for more than this in a row."""
+DENSE_SECTIONS = 4
+"""With this many sections of a block in the cache, one request for the whole block saves time."""
 
 
 @dataclass(slots=True)
@@ -49,6 +55,9 @@ class _Bookmark:
     """The part of a block that has the offset, if one was requested."""
     previous: Wanted | None = None
     """The download that ends here. A Kafka response may have had no room for all that was read from it."""
+    after_section: Place | None = None
+    """The place, if the reader has got here by sections. It uses it if there is no room for the block."""
+    read_bytes: int = 0
     streak_bytes: int = 0
     streak_until_s: float = 0.0
 
@@ -71,6 +80,8 @@ class RemoteLog:
         self._covered_for: TierRecord | None = None
         self._bookmarks: dict[tuple[str, int], _Bookmark] = {}
         """By the name of an object and an offset in it, oldest first."""
+        self._passed_to = -1
+        """The end of the block that the latest small read got whole. One in the next block is skimming."""
 
     @property
     def folder(self) -> str:
@@ -118,11 +129,7 @@ class RemoteLog:
     ) -> tuple[LogSlice, AbortedRanges]:
         """Like `PartitionLog.read_with_aborted`, for an offset that the pointer covers."""
         manifest = self.manifest(wake)
-        number = entry_number(manifest, offset)
-        if number == len(manifest.objects) or manifest.objects[number].base_offset > offset:
-            raise DamagedObjectError.of(
-                self.key(self.pointer.manifest), f"it has no object for offset {offset}"
-            )
+        number = self._entry_number(manifest, offset)
         entry = manifest.objects[number]
         index: TierIndex = self._downloads.take(self._index(entry), wake)
         described = index.blocks[block_number(index, offset)]
@@ -130,14 +137,22 @@ class RemoteLog:
         if mark.previous is not None:
             self._downloads.finished_with(mark.previous.key)
             mark.previous = None
+        is_small = mark.read_bytes + max_bytes <= SCATTERED_BYTES
+        is_scattered = is_small and described.base_offset != self._passed_to
+        section = self._section(entry, described, offset, mark) if is_scattered else None
         try:
-            wanted, block = self._take(entry, described, offset, max_bytes, wake)
+            if section is None:
+                wanted, block = self._take(entry, described, offset, max_bytes, wake)
+            else:
+                wanted, block = section, self._downloads.take(section, wake)
         except DamagedObjectError:
             self._downloads.finished_with(self.key(entry.name))
             raise
         finally:
-            for ahead in islice(self._blocks_from(manifest, described.end_offset), BLOCKS_AHEAD):
-                self._downloads.read_ahead(ahead, is_due_soon=self._streak_bytes(mark) >= FAST_BYTES)
+            if not is_scattered:
+                self._read_ahead(manifest, described.end_offset, mark)
+        if is_small:
+            self._passed_to = described.end_offset if section is None else -1
         piece = block.slice(offset, max_bytes=max_bytes, end_offset=min(end_offset, entry.end_offset))
         if not piece.data and end_offset > entry.end_offset:
             raise DamagedObjectError.of(self.key(entry.name), f"its batch at offset {offset} has been cut")
@@ -145,9 +160,42 @@ class RemoteLog:
             self._downloads.finished_with(self.key(entry.name))
         if piece.data:
             following = self._bookmark_after(manifest, number, piece.next_offset, wanted, block)
+            if section is not None:
+                self._left_section(section, following)
+            following.read_bytes = mark.read_bytes + len(piece.data)
             following.streak_bytes = self._streak_bytes(mark) + len(piece.data)
             following.streak_until_s = self._downloads.clock.monotonic() + PAUSE_S
         return piece, aborted_between(index, offset, piece.next_offset)
+
+    def _entry_number(self, manifest: TierManifest, offset: int) -> int:
+        number = entry_number(manifest, offset)
+        if number == len(manifest.objects) or manifest.objects[number].base_offset > offset:
+            raise DamagedObjectError.of(
+                self.key(self.pointer.manifest), f"it has no object for offset {offset}"
+            )
+        return number
+
+    def _read_ahead(self, manifest: TierManifest, offset: int, mark: _Bookmark) -> None:
+        for ahead in islice(self._blocks_from(manifest, offset), BLOCKS_AHEAD):
+            self._downloads.read_ahead(ahead, is_due_soon=self._streak_bytes(mark) >= FAST_BYTES)
+
+    def _section(self, entry: TierEntry, described: TierBlock, offset: int, mark: _Bookmark) -> Wanted | None:
+        """Return the section for a scattered read, or None if the block serves it better."""
+        downloads, key = self._downloads, self.key(entry.name)
+        if not described.section_offsets or self._block(entry, described).key in downloads:
+            return None
+        sections = sections_of(described)
+        base_offset, span = sections[bisect_right(sections, offset, key=lambda it: it.base_offset) - 1]
+        cached = [each.span for each in sections if (key, each.span) in downloads]
+        if span not in cached and len(cached) >= DENSE_SECTIONS and downloads.has_spare(described.size_bytes):
+            return None
+        return self._part(entry, described, span, base_offset)._replace(is_held=mark.read_bytes > 0)
+
+    def _left_section(self, section: Wanted, following: _Bookmark) -> None:
+        """Let the reader go on with whole blocks, and keep the section only briefly if it may not return."""
+        following.after_section, following.place, following.part = following.place, None, None
+        if not section.is_held:
+            self._downloads.finished_with(section.key)
 
     def _take(
         self, entry: TierEntry, described: TierBlock, offset: int, max_bytes: int, wake: Wake
@@ -157,12 +205,13 @@ class RemoteLog:
         while whole.key not in downloads:
             known = (at for (name, at), it in self._bookmarks.items() if name == entry.name and it.place)
             start = max((at for at in known if described.base_offset <= at <= offset), default=offset)
-            mark, is_first = self._bookmark(entry, start), offset == described.base_offset
+            mark = self._bookmark(entry, start)
+            first = Place(described.position) if offset == described.base_offset else mark.after_section
             if mark.part is None or mark.part.key not in downloads:
                 is_fast = self._streak_bytes(mark) >= FAST_BYTES
-                if is_first and (is_fast or downloads.has_spare(whole.size_bytes)):
+                if first and (is_fast or downloads.has_spare(whole.size_bytes)):
                     break
-                mark.place = mark.place or (Place(described.position) if is_first else None)
+                mark.place = mark.place or first
                 if mark.place is None:
                     break
                 span = mark.place.part(described, min(max_bytes, downloads.share_bytes))

@@ -38,10 +38,17 @@ def decode_index(entry: TierEntry, data: bytes, key: str) -> TierIndex:
     for block in index.blocks:
         if (block.position, block.base_offset) != (position, offset) or block.size_bytes <= 0:
             raise DamagedObjectError.of(key, f"its index does not continue at offset {offset}")
+        if not _has_valid_sections(block):
+            raise DamagedObjectError.of(key, f"its index has invalid sections at offset {offset}")
         position, offset = position + block.size_bytes, block.end_offset
     if position != entry.frames_bytes or offset < entry.end_offset:
         raise DamagedObjectError.of(key, "its index is not that of the object in the manifest")
     return index
+
+
+def _has_valid_sections(block: TierBlock) -> bool:
+    bounds = [0, *block.section_positions, block.size_bytes]
+    return len(block.section_offsets) == len(block.section_positions) and bounds == sorted(set(bounds))
 
 
 def check_block(block: TierBlock, data: Buffer, key: str) -> None:

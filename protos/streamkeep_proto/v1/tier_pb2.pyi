@@ -131,6 +131,8 @@ class TierBlock(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     LARGEST_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     CRC32C_FIELD_NUMBER: _builtins.int
+    SECTION_OFFSETS_FIELD_NUMBER: _builtins.int
+    SECTION_POSITIONS_FIELD_NUMBER: _builtins.int
     base_offset: _builtins.int
     """The base offset of the first frame."""
     end_offset: _builtins.int
@@ -143,6 +145,16 @@ class TierBlock(_message.Message):
     """Its greatest timestamp, in ms since 1970-01-01 UTC; -1 = none."""
     crc32c: _builtins.int
     """CRC-32C of its bytes."""
+    @_builtins.property
+    def section_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Where its sections after the first begin, relative to `base_offset`. A section is a single frame, or whole frames
+        of at most 128 KiB. Empty if there is only one, or if an earlier release has uploaded the block.
+        """
+
+    @_builtins.property
+    def section_positions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The same places in bytes, relative to `position`."""
+
     def __init__(
         self,
         *,
@@ -152,10 +164,12 @@ class TierBlock(_message.Message):
         size_bytes: _builtins.int = ...,
         largest_timestamp_ms: _builtins.int = ...,
         crc32c: _builtins.int = ...,
+        section_offsets: _abc.Iterable[_builtins.int] | None = ...,
+        section_positions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "crc32c", b"crc32c", "end_offset", b"end_offset", "largest_timestamp_ms", b"largest_timestamp_ms", "position", b"position", "size_bytes", b"size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "crc32c", b"crc32c", "end_offset", b"end_offset", "largest_timestamp_ms", b"largest_timestamp_ms", "position", b"position", "section_offsets", b"section_offsets", "section_positions", b"section_positions", "size_bytes", b"size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

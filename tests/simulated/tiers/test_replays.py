@@ -3,7 +3,7 @@
 import pytest
 
 from streamkeep import Admin, Consumer, Producer
-from streamkeep_broker.tier import blocks, uploading
+from streamkeep_broker.tier import blocks, remote_log, uploading
 from streamkeep_common.errors import CorruptLogError
 from tests.simulator.bucket import SimBucket
 from tests.simulator.simulation import run_simulation
@@ -17,6 +17,7 @@ def small_blocks(monkeypatch):
     monkeypatch.setattr(uploading, "BLOCK_BYTES", BLOCK_BYTES)
     monkeypatch.setattr(uploading, "OBJECT_BYTES", 2 * BLOCK_BYTES)
     monkeypatch.setattr(blocks, "MIN_PART_BYTES", BLOCK_BYTES // 64)
+    monkeypatch.setattr(remote_log, "SCATTERED_BYTES", BLOCK_BYTES // 8)
 
 
 def replay(*, cached_blocks, pause_s, window_bytes, damage=lambda data: data):

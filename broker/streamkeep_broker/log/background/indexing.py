@@ -13,6 +13,8 @@ from streamkeep_broker.log.compaction.segment_frames import Pace, SegmentFile, f
 from streamkeep_common.records.frame import CONTROL, TRANSACTIONAL, FrameHeader, pack_header
 from streamkeep_common.seams import Disk
 
+SECTIONS_PER_BLOCK = 32
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IndexTask:
@@ -37,7 +39,7 @@ def index_objects(disk: Disk, task: IndexTask, pace: Pace) -> Iterator[dict[str,
     """
     still_open = {each[0]: list(each) for each in task.open_transactions}
     for segment in task.segments:
-        blocks: list[dict[str, int]] = []
+        blocks: list[dict[str, Any]] = []
         start = 0
         for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             header = frame.header
@@ -54,6 +56,7 @@ def index_objects(disk: Disk, task: IndexTask, pace: Pace) -> Iterator[dict[str,
             start = start if blocks else frame.position
             if not blocks or blocks[-1]["size_bytes"] + header.frame_bytes > task.block_bytes:
                 blocks.append(_new_block(header.base_offset, frame.position - start))
+            _divide(blocks[-1], header, task.block_bytes // SECTIONS_PER_BLOCK)
             _extend(blocks[-1], header, walk.payload(frame))
             if header.attributes & CONTROL:
                 still_open.pop(header.producer_id, None)
@@ -64,17 +67,27 @@ def index_objects(disk: Disk, task: IndexTask, pace: Pace) -> Iterator[dict[str,
             yield {"segment": segment[0], "position": start, "blocks": blocks, "open": [*still_open.values()]}
 
 
-def _new_block(base_offset: int, position: int) -> dict[str, int]:
+def _new_block(base_offset: int, position: int) -> dict[str, Any]:
     return {
         "base_offset": base_offset,
         "position": position,
         "size_bytes": 0,
         "largest_timestamp_ms": -1,
         "crc32c": 0,
+        "section_offsets": [],
+        "section_positions": [],
     }
 
 
-def _extend(block: dict[str, int], header: FrameHeader, payload: bytes | memoryview) -> None:
+def _divide(block: dict[str, Any], header: FrameHeader, section_bytes: int) -> None:
+    """Begin a new section of the block if this frame does not fit into its last one."""
+    position, starts = block["size_bytes"], block["section_positions"]
+    if position and position + header.frame_bytes - (starts[-1] if starts else 0) > section_bytes:
+        starts.append(position)
+        block["section_offsets"].append(header.base_offset - block["base_offset"])
+
+
+def _extend(block: dict[str, Any], header: FrameHeader, payload: bytes | memoryview) -> None:
     block["end_offset"] = header.next_offset
     block["size_bytes"] += header.frame_bytes
     block["largest_timestamp_ms"] = max(block["largest_timestamp_ms"], header.largest_timestamp_ms)
