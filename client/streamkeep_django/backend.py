@@ -7,8 +7,10 @@ import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from typing import Any
 
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.tasks import Task, TaskResult, TaskResultStatus
@@ -22,6 +24,8 @@ from streamkeep.security import Credentials, Tls
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
+RESULTS_APP = "streamkeep_django.results"
+"""Its modules are imported only where it is installed, because Django refuses its model otherwise."""
 
 _producers: dict[str, Producer] = {}
 """By the backend's alias. Django creates a backend for each thread, but a process needs only one producer."""
@@ -45,7 +49,6 @@ class TaskBackend(BaseTaskBackend):
     supports_defer = True
     supports_async_task = True
     supports_priority = False
-    supports_get_result = False
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
@@ -54,18 +57,44 @@ class TaskBackend(BaseTaskBackend):
         except TypeError as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS'] is invalid: {error}") from None
 
+    @property
+    def supports_get_result(self) -> bool:
+        return stores_results()
+
     def topic(self, queue_name: str) -> str:
         """Return the name of the topic, and of the work queue, for one of Django's queue names."""
         return self._options.prefix + queue_name
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
-        """Return once the task is stored. Raises what `Producer.send_and_wait` does."""
+        """Return once the task is stored. Raises what `Producer.send_and_wait` does.
+
+        With stored results, a task that is enqueued in a transaction is sent when that commits.
+        """
         self.validate_task(task)
         result = self.result(task, Call(uuid.uuid4().hex, task.module_path, list(args), dict(kwargs)))
         value = Call(result.id, task.module_path, result.args, result.kwargs).encode()
-        self._producer().send_and_wait(self.topic(task.queue_name), value, due=_aware(task.run_after))
+        if stores_results():
+            from streamkeep_django.results import store
+
+            store.enqueue(result, partial(self._send, task, value))
+        else:
+            self._send(task, value)
         task_enqueued.send(type(self), task_result=result)
         return result
+
+    def get_result(self, result_id: str) -> TaskResult:
+        """Return a task's current status and result, or raise TaskResultDoesNotExist."""
+        _require_results("retrieving or refreshing results")
+        from streamkeep_django.results import store
+
+        return store.get_result(str(result_id))
+
+    def cancel(self, result_id: str) -> bool:
+        """Keep a task from running. Returns False if it has started, or raises TaskResultDoesNotExist."""
+        _require_results("cancelling tasks")
+        from streamkeep_django.results import store
+
+        return store.cancel(str(result_id))
 
     def result(self, task: Task, call: Call) -> TaskResult:
         """Return the result of a call that has just been enqueued. Django checks the arguments here."""
@@ -88,7 +117,14 @@ class TaskBackend(BaseTaskBackend):
         """Return a new worker of the queue."""
         options, name = self._options, self.topic(queue_name)
         arguments = {"tls": options.tls, "credentials": options.credentials, **options.worker}
+        if stores_results():
+            from streamkeep_django.results.recording import DeadLetterRecorder
+
+            arguments["interceptors"] = [*options.worker.get("interceptors", ()), DeadLetterRecorder()]
         return QueueConsumer(options.bootstrap, name, queue=name, **arguments)
+
+    def _send(self, task: Task, value: bytes) -> None:
+        self._producer().send_and_wait(self.topic(task.queue_name), value, due=_aware(task.run_after))
 
     def _producer(self) -> Producer:
         if (producer := _producers.get(self.alias)) is None:
@@ -101,6 +137,17 @@ class TaskBackend(BaseTaskBackend):
             producer = _producers.setdefault(self.alias, created)
         producer.start()
         return producer
+
+
+def stores_results() -> bool:
+    return bool(apps.apps_ready and apps.is_installed(RESULTS_APP))
+
+
+def _require_results(purpose: str) -> None:
+    if not stores_results():
+        raise NotImplementedError(
+            f"This backend does not support {purpose}. Add {RESULTS_APP!r} to INSTALLED_APPS for that."
+        )
 
 
 def _aware(moment: datetime | None) -> datetime | None:

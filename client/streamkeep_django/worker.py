@@ -31,7 +31,7 @@ from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Job, Postpone, Reject, Retry
 from streamkeep.queues.results import find_unrun
 from streamkeep_common.client_log import get_logger
-from streamkeep_django.backend import TaskBackend
+from streamkeep_django.backend import TaskBackend, stores_results
 from streamkeep_django.signals import announce
 
 POLL_S = 0.05
@@ -90,8 +90,15 @@ class TaskHandler:
 
     def __call__(self, job: Job) -> object:
         backend = task_backends[self.backend]
-        result = self._started(backend, job)
-        task, sender = result.task, type(backend)
+        result, run = self._started(backend, job), partial(self._run, type(backend), job)
+        if stores_results():
+            from streamkeep_django.results.recording import run_recorded
+
+            return run_recorded(result, run)
+        return run(result)
+
+    def _run(self, sender: type, job: Job, result: TaskResult) -> object:
+        task = result.task
         context = [TaskContext(task_result=result)] if task.takes_context else []
         task_started.send(sender, task_result=result)
         try:

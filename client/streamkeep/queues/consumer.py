@@ -117,7 +117,14 @@ class QueueConsumer(Generic[K, V]):
         seams = {"network": network, "clock": clock, "rng": rng}
         self._client = client_for(bootstrap, tls, credentials, client_id=client_id, **seams)
         self._topic, self._serializers = topic, (key_serializer, value_serializer)
-        self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
+        self._member = QueueMember(
+            self._client,
+            queue,
+            definition,
+            options,
+            BatchDecoder(*self._serializers),
+            interceptors=self._interceptors,
+        )
         self._scheduler = (
             Scheduler(self._member, topic, schedules, RecordEncoder(*self._serializers))
             if schedules

@@ -23,6 +23,19 @@ class JobInterceptor:
         """Return a context manager to enter before the handler starts, and to exit with its exception."""
         return nullcontext()
 
+    async def on_dead_letter(self, job: BaseJob[Any, Any], queue: str, error: BaseException) -> None:
+        """Is awaited before a job becomes a dead letter, also one that no handler has seen. It may repeat."""
+
+
+async def announce_dead_letter(
+    interceptors: Sequence[JobInterceptor], job: BaseJob[Any, Any], queue: str, error: BaseException
+) -> None:
+    for each in interceptors:
+        try:
+            await each.on_dead_letter(job, queue, error)
+        except Exception:
+            _logger.exception("interceptor %r failed on a dead letter of queue '%s'", each, queue)
+
 
 def intercepted(
     interceptors: Sequence[JobInterceptor], job: BaseJob[Any, Any], queue: str

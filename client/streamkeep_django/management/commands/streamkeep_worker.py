@@ -7,10 +7,11 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError
+from django.db import DatabaseError, connections
 from django.tasks import task_backends
 
 from streamkeep import StreamkeepError
-from streamkeep_django.backend import TaskBackend
+from streamkeep_django.backend import TaskBackend, stores_results
 from streamkeep_django.worker import TaskHandler, like_a_request, load_modules, load_tasks
 
 _LEVEL_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEBUG)
@@ -33,6 +34,8 @@ class Command(BaseCommand):
     def handle(self, *_: object, queue: str, backend: str, verbosity: int, **options: Any) -> None:
         chosen = _backend(backend, queue)
         _show_log(_LEVEL_BY_VERBOSITY[verbosity])
+        if stores_results():
+            _check_table()
         tasks = load_tasks()
         if verbosity:
             self.stderr.write(f"Tasks: {', '.join(sorted(tasks)) or 'none'}", style_func=str)
@@ -54,6 +57,20 @@ def _backend(alias: str, queue_name: str) -> TaskBackend:
         known = ", ".join(sorted(backend.queues))
         raise CommandError(f"TASKS[{alias!r}]['QUEUES'] has no queue {queue_name!r}; it has {known}")
     return backend
+
+
+def _check_table() -> None:
+    """Without the table, every task would fail until it became a dead letter."""
+    from streamkeep_django.results.store import rows
+
+    try:
+        rows().exists()
+    except DatabaseError as error:
+        raise CommandError(
+            f"cannot read the table of results: {error}\nCheck the database, and run `manage.py migrate`."
+        ) from error
+    if not (connection := connections[rows().db]).in_atomic_block:
+        connection.close()
 
 
 def _show_log(level: int) -> None:

@@ -1,0 +1,67 @@
+"""The admin site's page of task results. Rows can be read and cancelled there, but not edited or deleted."""
+
+from __future__ import annotations
+
+import json
+
+from django.contrib import admin, messages
+from django.db.models import QuerySet
+from django.http import HttpRequest
+from django.utils.html import format_html_join
+
+from streamkeep_django.results import store
+from streamkeep_django.results.models import StoredResult
+
+
+@admin.register(StoredResult)
+class StoredResultAdmin(admin.ModelAdmin):
+    list_display = ("id", "task", "queue_name", "state", "attempts", "enqueued_at", "finished_at")
+    list_filter = ("status", "is_cancelled", "queue_name")
+    search_fields = ("id__exact", "task")
+    ordering = ("-enqueued_at",)
+    show_full_result_count = False
+    actions = ("cancel",)
+    fieldsets = (
+        ("Call", {"fields": ("id", "task", "arguments", "backend", "queue_name")}),
+        ("Outcome", {"fields": ("state", "returned", "attempts", "workers", "tracebacks")}),
+        ("Times", {"fields": ("enqueued_at", "run_after", "started_at", "last_attempted_at", "finished_at")}),
+    )
+
+    def has_add_permission(self, *_: object, **__: object) -> bool:
+        return False
+
+    has_change_permission = has_delete_permission = has_add_permission
+
+    def has_cancel_permission(self, request: HttpRequest) -> bool:
+        return bool(super().has_change_permission(request))
+
+    @admin.action(description="Cancel the selected tasks that have not started", permissions=["cancel"])
+    def cancel(self, request: HttpRequest, selected: QuerySet) -> None:
+        outcomes = [store.cancel(each) for each in selected.values_list("id", flat=True)]
+        text = f"Cancelled {sum(outcomes)} of {len(outcomes)}."
+        if all(outcomes):
+            self.message_user(request, text, messages.SUCCESS)
+        else:
+            self.message_user(request, f"{text} The others had already started.", messages.WARNING)
+
+    @admin.display(description="status", ordering="status")
+    def state(self, row: StoredResult) -> str:
+        return "Cancelled" if row.is_cancelled else str(row.get_status_display())
+
+    def arguments(self, row: StoredResult) -> str:
+        return _preformatted(json.dumps({"args": row.args, "kwargs": row.kwargs}, ensure_ascii=False))
+
+    def returned(self, row: StoredResult) -> str:
+        return _preformatted(json.dumps(row.return_value, ensure_ascii=False))
+
+    def workers(self, row: StoredResult) -> str:
+        return ", ".join(row.worker_ids)
+
+    def tracebacks(self, row: StoredResult) -> str:
+        return _preformatted(*(each["traceback"] for each in row.errors))
+
+
+def _preformatted(*texts: str) -> str:
+    encodable = [(each.encode(errors="backslashreplace").decode(),) for each in texts]
+    html: str = format_html_join("", "<pre>{}</pre>", encodable)
+    return html

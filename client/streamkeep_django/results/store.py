@@ -1,0 +1,130 @@
+"""Reads and writes the table of results, and converts between its rows and Django's `TaskResult`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+
+from django.conf import settings
+from django.core.exceptions import SuspiciousOperation
+from django.db import DatabaseError, router, transaction
+from django.db.models import QuerySet
+from django.tasks import Task, TaskResult, TaskResultStatus
+from django.tasks.base import TaskError
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from streamkeep_common.client_log import get_logger
+from streamkeep_django.results.models import MAX_ID_CHARACTERS, StoredResult
+
+_logger = get_logger("streamkeep.django")
+
+
+def rows() -> QuerySet:
+    """Return all rows, on the database for writes, because a replica's status may be out of date."""
+    return StoredResult.objects.using(router.db_for_write(StoredResult))
+
+
+def is_storable(result_id: str) -> bool:
+    return 0 < len(result_id) <= MAX_ID_CHARACTERS and result_id.isprintable()
+
+
+def find(result_id: str) -> StoredResult | None:
+    row: StoredResult | None = rows().filter(id=result_id).first() if is_storable(result_id) else None
+    return row
+
+
+def change(result_id: str, apply: Callable[[StoredResult], None]) -> StoredResult | None:
+    """Apply a change to the row, again if another was quicker. Return the row, or None if there is none."""
+    while (row := find(result_id)) is not None:
+        before = dict(vars(row))
+        apply(row)
+        changed = {name: value for name, value in vars(row).items() if value is not before[name]}
+        unchanged_since = rows().filter(id=row.id, version=row.version)
+        if not changed or unchanged_since.update(**changed, version=row.version + 1):
+            return row
+    return None
+
+
+def fields_of(result: TaskResult) -> dict[str, object]:
+    """Return the fields of a new row for this call."""
+    return {
+        "backend": result.backend,
+        "queue_name": result.task.queue_name,
+        "task": result.task.module_path,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "run_after": _storable_time(result.task.run_after),
+        "enqueued_at": result.enqueued_at,
+    }
+
+
+def enqueue(result: TaskResult, send: Callable[[], object]) -> None:
+    """Insert the task's row, and `send` its job once that is committed.
+
+    So no worker is faster than the caller's transaction, and a rollback leaves neither a row nor a job.
+    """
+    rows().create(id=result.id, **fields_of(result))
+    transaction.on_commit(partial(_send, result.id, send), using=rows().db)
+
+
+def _send(result_id: str, send: Callable[[], object]) -> None:
+    try:
+        send()
+    except Exception as error:
+        change(result_id, partial(StoredResult.fail_unsent, error=error, now=timezone.now()))
+        raise
+    try:
+        rows().filter(id=result_id).update(is_sent=True)
+    except DatabaseError:  # Raising it would make the caller enqueue the task again.
+        _logger.exception(
+            "the task with the id %s was sent and will run, but its row does not say so", result_id
+        )
+
+
+def cancel(result_id: str) -> bool:
+    if (row := change(result_id, lambda row: row.cancel(timezone.now()))) is None:
+        raise TaskResultDoesNotExist(result_id)
+    return bool(row.is_cancelled)
+
+
+def get_result(result_id: str) -> TaskResult:
+    if (row := find(result_id)) is None:
+        raise TaskResultDoesNotExist(result_id)
+    # A row names a task that this project has enqueued or loaded, and never one that only a record names.
+    if not isinstance(task := import_string(row.task), Task):
+        raise SuspiciousOperation(f"the result {row.id} belongs to {row.task}, which is not a task")
+    return result_of(
+        row,
+        replace(task, backend=row.backend, queue_name=row.queue_name, priority=0, run_after=row.run_after),
+    )
+
+
+def result_of(row: StoredResult, task: Task) -> TaskResult:
+    result = TaskResult(
+        task=task,
+        id=row.id,
+        status=TaskResultStatus(row.status),
+        enqueued_at=row.enqueued_at,
+        started_at=row.started_at,
+        finished_at=row.finished_at,
+        last_attempted_at=row.last_attempted_at,
+        args=row.args,
+        kwargs=row.kwargs,
+        backend=row.backend,
+        errors=[TaskError(**each) for each in row.errors],
+        worker_ids=["unknown"] * (row.attempts - len(row.worker_ids)) + row.worker_ids,
+    )
+    object.__setattr__(result, "_return_value", row.return_value)  # Django offers no other way.
+    return result
+
+
+def _storable_time(moment: datetime | None) -> datetime | None:
+    """Without USE_TZ, some databases refuse a time with a zone."""
+    if moment is None or settings.USE_TZ or timezone.is_naive(moment):
+        return moment
+    naive: datetime = timezone.make_naive(moment, timezone.get_default_timezone())
+    return naive

@@ -1,0 +1,65 @@
+"""Stored results of Django's tasks, on SQLite and PostgreSQL. `make test-django` runs these."""
+
+import pytest
+
+from streamkeep.blocking import Admin
+from streamkeep.testing import Cluster
+from tests.connectors.postgres_server import PASSWORD
+from tests.integration.frameworks.test_django_tasks import Project
+
+pytestmark = pytest.mark.process
+
+SETTINGS = "--settings=task_project.result_settings"
+REPORT = """
+from django.tasks import default_task_backend
+from streamkeep_django.results.models import StoredResult
+for row in StoredResult.objects.order_by("enqueued_at"):
+    result = default_task_backend.get_result(row.id)
+    print(result.task.name, result.status, result.attempts, len(result.errors))
+"""
+
+
+class ResultProject(Project):
+    def manage(self, *arguments, **options):
+        return super().manage(*arguments, SETTINGS, **options)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(processes=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def project(cluster, db, tmp_path):
+    project = ResultProject(cluster, tmp_path)
+    login = {"HOST": "127.0.0.1", "PORT": db.server.port, "USER": "postgres", "PASSWORD": PASSWORD}
+    project.settings["DATABASE"] = {"ENGINE": "django.db.backends.postgresql", "NAME": db.name, **login}
+    return project
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"DATABASE": {"ENGINE": "django.db.backends.sqlite3"}, "USE_TZ": False}],
+    ids=["postgresql", "sqlite"],
+)
+def test_results_keep_their_promises(project, settings):
+    assert "\nOK\n" in project.manage("test", "task_project.result_cases", **settings)
+
+
+def test_a_task_fails_when_it_becomes_a_dead_letter_and_a_redrive_resumes_it(project):
+    assert "manage.py migrate" in project.work(status=1)
+    project.manage("migrate")
+    project.settings["OPTIONS"]["worker"] |= {"max_failures": 2, "max_losses": 2}
+    project.run("succeed_at.enqueue(3); refuse.enqueue()")
+    project.work("--concurrency=2")
+    assert project.run(REPORT).splitlines() == ["succeed_at FAILED 2 2", "refuse FAILED 1 1"]
+    with Admin(project.cluster.bootstrap) as admin:
+        admin.redrive_queue(f"{project.prefix}default")
+    project.run("from task_project.result_urls import crash; crash.enqueue()")
+    project.work("--processes=1")
+    assert project.run(REPORT).splitlines() == [
+        "succeed_at SUCCESSFUL 3 2",
+        "refuse FAILED 2 2",
+        "crash FAILED 2 1",
+    ]
