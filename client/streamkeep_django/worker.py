@@ -94,8 +94,12 @@ class TaskHandler:
         if stores_results():
             from streamkeep_django.results.recording import run_recorded
 
-            return run_recorded(result, run)
-        return run(result)
+            run = partial(run_recorded, run=run)
+        try:
+            return run(result)
+        except BaseException as error:
+            error.add_note(f"in the task {result.task.module_path} with the id {result.id[:100]}")
+            raise
 
     def _run(self, sender: type, job: Job, result: TaskResult) -> object:
         task = result.task
@@ -105,7 +109,6 @@ class TaskHandler:
             value = _cancellable(task, job).call(*context, *result.args, **result.kwargs)
         except BaseException as error:
             announce(task_finished, sender, _failed(result, error))
-            error.add_note(f"in the task {task.module_path} with the id {result.id[:100]}")
             raise
         _announce_return(sender, result, value)
         return value
