@@ -325,6 +325,8 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
         "members": [
             {"member": "text", "client": "text", "address": "text?", "capacity": "number", "leased": "number"}
         ],
+        "overdue": "number?",
+        "overdue_ms": "number?",
         "oldest": [_QUEUE_JOB],
         "blocking": [_QUEUE_JOB],
         "findings": ["text"],
@@ -595,6 +597,8 @@ SHAPES: Mapping[str, Shape] = {
             "from_offset": "number?",
             "to_offset": "number",
             "lag": "number",
+            "dropped_jobs": "number?",
+            "repeated_jobs": "number?",
         }
     ],
     "group delete": ["text"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -181,6 +182,9 @@ def explain(invocation: Invocation, /, *, name: str) -> None:
     "--shift-by", type=int, metavar="N", help="Move forward by N offsets, or back if N is negative."
 )
 @click.option("--by-duration", metavar="DURATION", help="Reset to this long ago: 90s, 1h30m, 2d.")
+@click.option(
+    "--keep-unfinished", is_flag=True, help="For a queue: keep the unfinished jobs before the new offsets."
+)
 @yes_option
 @dry_run_option
 @cluster_options
@@ -193,6 +197,7 @@ def reset(
     names: tuple[str, ...],
     yes: bool,
     dry_run: bool,
+    keep_unfinished: bool,
     **target_options: Any,
 ) -> None:
     """Reset a group's offsets in the named partitions, or in all for which it has committed offsets.
@@ -204,13 +209,24 @@ def reset(
 
     The group must be empty, so stop its members first. An offset that is out of range is replaced by the
     nearest valid offset. If the group does not exist, it is created with these offsets.
+
+    A queue drops its unfinished jobs before the new offsets, and repeats the finished ones from there on. The
+    command counts both first. `--shift-by 0` leaves a queue's valid offsets and jobs alone.
     """
     from streamctl.connection import ask
-    from streamctl.reports.group_resets import application_warning, apply_resets, plan_resets, resets_table
+    from streamctl.reports.group_resets import (
+        application_warning,
+        apply_resets,
+        jobs_warning,
+        plan_resets,
+        resets_table,
+    )
 
-    target = _reset_target(**target_options)
+    target = replace(_reset_target(**target_options), keeps_unfinished=keep_unfinished)
     planned = ask(invocation, lambda cluster: plan_resets(cluster, name, names, target))
-    if warning := ask(invocation, lambda cluster: application_warning(cluster, name)):
+    if warning := jobs_warning(planned) or ask(
+        invocation, lambda cluster: application_warning(cluster, name)
+    ):
         note(warning)
     what = f"{counted(len(planned), 'partition')} of group '{name}'"
     if not dry_run:
@@ -258,6 +274,7 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     """Delete empty groups and their committed offsets. Asks for confirmation on a terminal."""
     from streamctl.connection import ask
     from streamctl.errors import check_outcomes
+    from streamctl.reports.affected_jobs import group_deletion_warnings
 
     def work(*, validate_only: bool) -> Outcomes[str, GroupOutcome]:
         return ask(
@@ -265,6 +282,8 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
         )
 
     check_outcomes(work(validate_only=True), "groups cannot be deleted")
+    for warning in ask(invocation, lambda cluster: group_deletion_warnings(cluster, names)):
+        note(warning)
     if not dry_run:
         confirm_change(invocation, f"Delete {', '.join(names)} and all committed offsets?", yes=yes)
         check_outcomes(work(validate_only=False), "groups were not deleted")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Literal
 
 from streamctl.errors import CommandError, ExitCode
+from streamctl.reports.affected_jobs import Affected, affected_at, amount, unfinished_amount
 from streamctl.reports.groups import unknown_group
 from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
@@ -21,11 +22,14 @@ from streamctl.selection.partition_offsets import (
 )
 from streamctl.text import counted
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep.admin.queues import rewind_queue
 from streamkeep_common.errors import UnknownGroupError
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.topics import application_names
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +38,8 @@ class Target:
 
     position: Position | None
     shift: int = 0
+    keeps_unfinished: bool = False
+    """Whether a queue keeps its unfinished jobs before the target."""
 
     def resolve(self, offsets: PartitionOffsets, committed: int | None) -> int:
         """Return the offset to which to reset one partition, limited to its earliest and latest offsets."""
@@ -55,6 +61,9 @@ class Reset:
     before: int | None
     after: int
     end: int
+    jobs: Affected | None = None
+    """The jobs that a queue drops and repeats. It is None for other groups."""
+    method: Literal["commit", "rewind", "leave"] = "commit"
 
     def fields(self) -> dict[str, object]:
         return {
@@ -63,6 +72,8 @@ class Reset:
             "from_offset": self.before,
             "to_offset": self.after,
             "lag": self.end - self.after,
+            "dropped_jobs": self.jobs.unfinished if self.jobs else None,
+            "repeated_jobs": self.jobs.finished if self.jobs else None,
         }
 
 
@@ -96,7 +107,58 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
         before = None if commit is None else commit.offset
         planned.append(Reset(each, before, target.resolve(offsets, before), offsets.latest))
     await _commit(cluster, group, planned, validate_only=True)
-    return planned
+    return await _with_jobs(cluster, group, planned, target)
+
+
+async def _with_jobs(cluster: Cluster, group: str, planned: list[Reset], target: Target) -> list[Reset]:
+    """If the group is a queue or a share group, add what each reset does to its jobs."""
+    described = (await cluster.admin.describe_groups([group]))[group]
+    if isinstance(described, StreamkeepError) and not isinstance(described, UnknownGroupError):
+        raise described
+    if not isinstance(described, StreamkeepError) and described.protocol_type == QUEUE_PROTOCOL_TYPE:
+        queues = [await cluster.admin.describe_queue(group)]
+    else:
+        queues = await queues_of(cluster, group) if await names_share_group(cluster, group) else []
+    if target.keeps_unfinished and not queues:
+        raise CommandError(
+            f"group '{group}' is not a queue, so it has no unfinished jobs to keep", ExitCode.USAGE
+        )
+    changed = {}
+    for info in queues:
+        own = {
+            it.topic_partition.partition: it
+            for it in planned
+            if it.topic_partition.topic == info.definition.topic
+        }
+        jobs = await affected_at(cluster, info.queue, {number: each.after for number, each in own.items()})
+        changed |= {each: _in_queue(each, jobs[number], info, target) for number, each in own.items()}
+    return [changed.get(each, each) for each in planned]
+
+
+def _in_queue(reset: Reset, jobs: Affected, info: QueueInfo, target: Target) -> Reset:
+    if target.position is None and not target.shift and (reset.before or 0) <= reset.end:
+        # A commit would repeat the finished jobs. The queue passes deleted records by itself.
+        return replace(reset, jobs=Affected(0, 0), method="leave")
+    if not target.keeps_unfinished:
+        return replace(reset, jobs=jobs)
+    if jobs.unfinished is None:
+        raise CommandError("keeping unfinished jobs needs brokers of 0.7.0 or later; upgrade them first")
+    read = (it.read_offset for it in info.partitions if it.partition == reset.topic_partition.partition)
+    return replace(reset, after=min([reset.after, *read]), jobs=jobs._replace(unfinished=0), method="rewind")
+
+
+def jobs_warning(planned: Sequence[Reset]) -> str:
+    """Return how many jobs the reset of a queue drops and repeats, or "" if there are none."""
+    jobs, sentences = [each.jobs for each in planned if each.jobs], []
+    if dropped := unfinished_amount(jobs):
+        sentences.append(
+            f"The reset drops {dropped} before the new offsets, including any that are due later; "
+            "to keep them, use --keep-unfinished."
+        )
+    qualifier = "about " if any(each.is_estimate for each in jobs) else "up to "
+    if repeated := amount([each.finished for each in jobs], "finished job", qualifier):
+        sentences.append(f"The reset runs {repeated} again.")
+    return " ".join(sentences)
 
 
 async def application_warning(cluster: Cluster, group: str) -> str:
@@ -119,8 +181,15 @@ async def apply_resets(cluster: Cluster, group: str, planned: Sequence[Reset]) -
 async def _commit(cluster: Cluster, group: str, planned: Sequence[Reset], *, validate_only: bool) -> None:
     is_shared = await names_share_group(cluster, group)
     for name, resets in (await _by_queue(cluster, group, planned) if is_shared else {group: planned}).items():
-        offsets = {each.topic_partition: CommittedOffset(each.after) for each in resets}
-        check_offsets(await cluster.admin.alter_group_offsets(name, offsets, validate_only=validate_only))
+        if offsets := {
+            it.topic_partition: CommittedOffset(it.after) for it in resets if it.method == "commit"
+        }:
+            check_offsets(await cluster.admin.alter_group_offsets(name, offsets, validate_only=validate_only))
+        if not validate_only and (rewinds := [each for each in resets if each.method == "rewind"]):
+            topic = await cluster.topic(rewinds[0].topic_partition.topic)
+            await rewind_queue(
+                cluster.client, name, topic, {it.topic_partition.partition: it.after for it in rewinds}
+            )
 
 
 async def _by_queue(cluster: Cluster, group: str, planned: Sequence[Reset]) -> Mapping[str, Sequence[Reset]]:

@@ -253,6 +253,10 @@ READERS_NOT_SHOWN = _notice(
 
 QUEUE_FAILING = _lasting("queue-failing", category="queue", template="{reason}")
 QUEUE_DEAD_LETTERS = _notice("queue-dead-letters", category="queue", template="{amount} in topic {letters}")
+QUEUE_OVERDUE = _notice(
+    "queue-overdue", category="queue", template="{amount}; `streamctl queue describe` says why"
+)
+QUEUE_AWAITS_BUCKET = _notice("queue-awaits-bucket", category="queue", template="{reason}")
 QUEUE_AT_LIMIT = _notice(
     "queue-at-limit", category="queue", template="too many jobs are unfinished, so it reads no new ones"
 )

@@ -34,6 +34,8 @@ TOTALS = ("acknowledged", "discarded")
 MAX_CALL_BYTES = MIB
 MAX_TASK_CHARACTERS = 200
 OLD_LEASE_MS = 60_000
+OVERDUE_MS = 1_000
+"""Jobs are described as overdue once one is this late."""
 RETENTION_WARNING = 0.5
 """Warn when the oldest job's age reaches this fraction of the topic's retention time."""
 
@@ -192,6 +194,8 @@ def queue_fields(view: QueueView) -> dict[str, object]:
         "superseded": info.superseded,
         **{name: _total(info, name) for name in TOTALS},
         "members": [_worker_fields(each) for each in info.members],
+        "overdue": info.overdue if info.HasField("overdue") else None,
+        "overdue_ms": info.overdue_ms if info.HasField("overdue") else None,
         "oldest": [_job_fields(view, info.oldest)] if info.HasField("oldest") else [],
         "blocking": [_job_fields(view, each) for each in info.blocking],
         "findings": list(findings(view)),
@@ -296,6 +300,10 @@ def findings(view: QueueView) -> Iterator[str]:
     """Yield a message for each reason why the queue's jobs are waiting, and for each other problem."""
     info = view.info
     yield from info.problems
+    if info.overdue_ms >= OVERDUE_MS:
+        yield f"the queue has {overdue_text(info)}"
+    if info.awaiting_bucket:
+        yield bucket_text(info)
     yield from _obstacles(view)
     if info.oldest_lease_ms >= OLD_LEASE_MS:
         yield f"a worker has held a job for {seconds_text(info.oldest_lease_ms / 1_000)}"
@@ -315,6 +323,17 @@ def findings(view: QueueView) -> Iterator[str]:
         yield "the counts may be too low, because the queue does not know the end of every partition yet"
 
 
+def overdue_text(info: QueueInfo) -> str:
+    return f"{counted(info.overdue, 'overdue job')}, up to {seconds_text(info.overdue_ms / 1_000)} late"
+
+
+def bucket_text(info: QueueInfo) -> str:
+    return (
+        f"the bucket is slow or failing, which holds back {counted(info.awaiting_bucket, 'due job')}; "
+        "`streamctl tier status` shows its state"
+    )
+
+
 def _obstacles(view: QueueView) -> Iterator[str]:
     info = view.info
     if info.is_paused:
@@ -326,7 +345,7 @@ def _obstacles(view: QueueView) -> Iterator[str]:
     if not info.members and (info.backlog or info.waiting):
         yield "the queue has no workers"
     elif (
-        info.backlog > info.undecided
+        (info.backlog > info.undecided or info.overdue > info.awaiting_bucket)
         and not (info.is_paused or info.pace.held_back)
         and all(each.leased >= each.capacity for each in info.members)
     ):
@@ -336,7 +355,7 @@ def _obstacles(view: QueueView) -> Iterator[str]:
             f"an open transaction holds back {counted(info.undecided, 'record')}; "
             "`streamctl transaction list` shows it"
         )
-    if info.next_due_ms:
+    if info.next_due_ms and info.overdue_ms < OVERDUE_MS:
         yield f"the next waiting job is due in {seconds_text(max(0, info.next_due_ms - view.now_ms) / 1_000)}"
     if info.blocked:
         yield f"key order holds back {counted(info.blocked, 'job')}"

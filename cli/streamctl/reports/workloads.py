@@ -12,7 +12,7 @@ from streamctl.reports import health_kinds as kinds
 from streamctl.reports.mirrors import findings
 from streamctl.reports.problems import HealthKind, Problem
 from streamctl.reports.queue_pace import is_limited, is_prolonged, pace_text
-from streamctl.reports.queues import list_queues
+from streamctl.reports.queues import bucket_text, list_queues, overdue_text
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.connect.control.topics import CONTROL_TOPIC
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from streamkeep.mirror.status import MirrorStatus
     from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
+LATE_MS = 60_000
+"""A queue is reported once one of its jobs is this much overdue."""
 BLOCKED_MS = 10_000
 """A topic is reported as blocked once a transaction has been open in it for this long."""
 EVERY = "*"
@@ -142,6 +144,10 @@ def of_queue(info: QueueInfo) -> Iterator[Problem]:
     if info.dead:
         letters = counted(info.dead, "dead letter")
         yield kinds.QUEUE_DEAD_LETTERS.of(info.queue, amount=letters, letters=info.definition.dead_letters)
+    if info.overdue_ms >= LATE_MS:
+        yield kinds.QUEUE_OVERDUE.of(info.queue, amount=overdue_text(info))
+    if info.awaiting_bucket:
+        yield kinds.QUEUE_AWAITS_BUCKET.of(info.queue, reason=bucket_text(info))
     if info.is_at_limit:
         yield kinds.QUEUE_AT_LIMIT.of(info.queue)
     elif info.is_near_limit:

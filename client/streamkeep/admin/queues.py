@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 
 from streamkeep._cluster.client import Client
@@ -26,9 +27,11 @@ from streamkeep_proto.v1.queues_pb2 import (
     CreateQueue,
     DeadLetterEnd,
     DescribeQueueRequest,
+    JobCount,
     JoinQueue,
     QueueDefinition,
     QueueInfo,
+    QueueOffsets,
     QueueRate,
 )
 
@@ -110,6 +113,18 @@ def _unfinished(info: QueueInfo) -> int:
 async def describe_queue(client: Client, queue: str) -> QueueInfo:
     host, request = _existing_host(client, queue), DescribeQueueRequest(queue=queue)
     return (await host.call(methods.DESCRIBE_QUEUE, request, timeout_s=client.request_timeout_s)).queue
+
+
+async def count_jobs(client: Client, queue: str, offsets: Mapping[int, int]) -> list[JobCount]:
+    """Count the jobs on both sides of an offset in each partition. A host that cannot gives no counts."""
+    host, request = _existing_host(client, queue), DescribeQueueRequest(queue=queue, count_at=offsets)
+    return list((await host.call(methods.DESCRIBE_QUEUE, request, timeout_s=client.request_timeout_s)).counts)
+
+
+async def rewind_queue(client: Client, queue: str, topic: TopicInfo, offsets: Mapping[int, int]) -> None:
+    """Deliver each partition's jobs from an offset on again, and keep the unfinished ones before it."""
+    rewind = QueueOffsets(topic_id=topic.topic_id, offsets=offsets)
+    await alter_queue(client, AlterQueueRequest(queue=queue, rewind=rewind))
 
 
 async def alter_queue(client: Client, request: AlterQueueRequest) -> int:

@@ -81,6 +81,9 @@ class FakeAdmin:
     hidden_partitions: int = 0
     asked: list[tuple[Any, ...]] = field(default_factory=list)
 
+    async def list_groups(self):
+        return []
+
     # --- moves ---
 
     async def reassign_partitions(

@@ -98,6 +98,7 @@ BAD: dict[str, dict[str, str]] = {
         f'streamkeep_queue_outcomes_total{{{QUEUE}, outcome="discarded"}}': "rising"
     },
     "StreamkeepQueueAtLimit": {f"streamkeep_queue_at_limit{{{QUEUE}}}": "1"},
+    "StreamkeepQueueJobsOverdue": {f"streamkeep_queue_overdue_seconds{{{QUEUE}}}": "400"},
     "StreamkeepQueueJobStuck": {f"streamkeep_queue_oldest_lease_seconds{{{QUEUE}}}": "4000"},
     "StreamkeepMirrorLagging": {f'streamkeep_mirror_lag_seconds{{{LABELS}, link="l"}}': "45"},
     "StreamkeepMirrorLinkFailing": {f'streamkeep_mirror_link_errors{{{LABELS}, link="l"}}': "flapping"},

@@ -65,6 +65,8 @@ Both limits apply to the leaders' disks and to the bucket separately, so that ne
 """
 BUCKET_PATIENCE_S = 5.0
 """After this long, a fetch from the bucket is reported as stalled, and one that has failed is repeated."""
+FORGET_S = 60.0
+"""A failed fetch from the bucket that nothing repeats for this long is no longer reported."""
 MAX_UNCONVERTED_RECORDS = 500
 """A share group's queue takes batches of Kafka's rows up to this size as they are, to pass them on whole.
 
@@ -293,6 +295,11 @@ class TopicReader:
 
     def _subscribe_all(self) -> None:
         for source in self.sources.values():
+            if (
+                source.bucket_problem
+                and self._environment.clock.monotonic() > source.bucket_retry_s + FORGET_S
+            ):
+                source.bucket_problem = ""
             leader, _ = self._leader_of(source)
             is_apart = self.reads_ahead or source.silent_leader == leader
             streams = self._own_streams if is_apart else self._shared_streams
@@ -433,7 +440,7 @@ class TopicReader:
 
     def _note_log_start(self, source: Source, offset: int) -> None:
         if offset != source.log_start_offset:
-            source.log_start_offset, source.bucket_problem = offset, ""
+            source.log_start_offset = offset
             self._listener.log_start_moved(source.partition, offset)
             if source.fetch_from.offset < offset:
                 self.restart(source.partition)

@@ -391,7 +391,7 @@ class Schedule:
         index = self._indexes.get(span.id)
         if index is not None and ((count := index.count_due(now_ms)) < len(index) or index.is_whole):
             return count
-        return _share(span.jobs, span.next_ms, now_ms + 1, span.last_ms + 1)
+        return max(len(index or ()), _share(span.jobs, span.next_ms, now_ms + 1, span.last_ms + 1))
 
     def later_times_ms(self, now_ms: int) -> Iterator[int]:
         """Yield the first and the last time at which each span has a job to wake after `now_ms`."""

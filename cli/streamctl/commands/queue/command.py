@@ -297,7 +297,10 @@ def resume(invocation: Invocation, /, *, name: str) -> None:
 def delete(invocation: Invocation, /, *, name: str, yes: bool) -> None:
     """Delete a queue that has no workers. Its topics stay. Asks for confirmation on a terminal."""
     from streamctl.connection import ask
+    from streamctl.reports.affected_jobs import group_deletion_warnings
 
+    for warning in ask(invocation, lambda cluster: group_deletion_warnings(cluster, [name])):
+        note(warning)
     confirm_change(invocation, f"Delete queue {name}, and forget which of its jobs are done?", yes=yes)
     ask(invocation, lambda cluster: cluster.admin.delete_queue(name))
     _report(invocation, name, f"deleted queue {name}")
@@ -336,7 +339,8 @@ def dead(invocation: Invocation, /, *, name: str, limit: int, tracebacks: bool) 
 def redrive(invocation: Invocation, /, *, name: str, until: int | None) -> None:
     """Deliver a queue's dead letters (jobs that failed for good) again as new jobs.
 
-    Nothing is written to the queue's topic, so its other consumers do not see these records twice.
+    Nothing is written to the queue's topic, so its other consumers do not see these records twice. A job
+    waits for its due time if the topic now keeps jobs for that long, and otherwise runs at once.
     """
     from streamctl.connection import ask
 
@@ -353,8 +357,10 @@ def redrive(invocation: Invocation, /, *, name: str, until: int | None) -> None:
 def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: bool) -> None:
     """Skip the dead letters, so that no redrive delivers them. They stay in the dead-letter topic."""
     from streamctl.connection import ask
+    from streamctl.reports.affected_jobs import letters_to_discard
 
-    confirm_change(invocation, f"Discard the dead letters of queue {name}?", yes=yes)
+    letters = ask(invocation, lambda cluster: letters_to_discard(cluster, name, until))
+    confirm_change(invocation, f"Discard {letters} of queue {name}?", yes=yes)
     count = ask(invocation, lambda cluster: cluster.admin.discard_dead_letters(name, until=until))
     _report(invocation, name, f"discarded {counted(count, 'dead letter')}", dead_letters=count)
 

@@ -105,7 +105,7 @@ def delete(
 
     Deleted records become unreadable immediately, but their bytes stay on disk until their whole segment has
     been deleted. The reported counts are numbers of offsets, so a partition that is compacted or has
-    transactions may lose fewer records.
+    transactions may lose fewer records. The unfinished jobs that queues would lose are counted first.
     """
     from streamctl.commands.records.deletion import (
         apply_deletions,
@@ -114,9 +114,13 @@ def delete(
         plan_deletions,
     )
     from streamctl.connection import ask
+    from streamctl.reports.affected_jobs import record_deletion_warnings
 
     position = parse_position(before, "--before", discards=True)
     planned = ask(invocation, lambda cluster: plan_deletions(cluster, names, position))
+    ends = {each.topic_partition: each.before_offset for each in planned if each.records}
+    for warning in ask(invocation, lambda cluster: record_deletion_warnings(cluster, ends)):
+        note(warning)
     done: list[Deletion] = planned
     if not dry_run and any(each.records for each in planned):
         confirm_change(invocation, f"Delete {deletions_summary(planned)}?", yes=yes)

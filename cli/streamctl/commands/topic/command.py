@@ -391,9 +391,14 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     """
     from streamctl.commands.topic.changes import check_deleted, deletion_question, deletion_table
     from streamctl.connection import ask
+    from streamctl.reports.affected_jobs import topic_deletion_warnings
     from streamctl.selection.topic_names import listed
 
     topics = ask(invocation, lambda cluster: listed(cluster, names))
+    for warning in ask(
+        invocation, lambda cluster: topic_deletion_warnings(cluster, {it.name for it in topics})
+    ):
+        note(warning)
     if not dry_run:
         confirm_change(invocation, deletion_question(topics), yes=yes)
     outcomes = ask(

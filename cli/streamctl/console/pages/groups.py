@@ -23,6 +23,7 @@ from streamctl.reports.group_resets import (
     Target,
     application_warning,
     apply_resets,
+    jobs_warning,
     plan_resets,
     resets_table,
 )
@@ -37,6 +38,7 @@ from streamctl.reports.groups import (
 from streamctl.reports.share_groups import queues_table
 from streamctl.selection.offset_grammar import parse_offsets, refuse_far_future
 from streamkeep.admin.share_groups import is_share_group
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 
 _ICON = "M9 11a3 3 0 1 0 0-7 3 3 0 0 0 0 7M2 20c0-8 14-8 14 0M16 4c4 1 4 6 0 7M19 15c2 1 3 3 3 5"
 _SHIFT = re.compile(r"[-+]?[0-9]{1,18}")
@@ -76,6 +78,7 @@ async def group(visit: Visit) -> Values:
         "partitions": visit.listing(lag_table(view), "partitions"),
         "members": visit.listing(members_table(view.info.members), "members"),
         "is_shared": is_share_group(view.info),
+        "is_queue": view.info.protocol_type == QUEUE_PROTOCOL_TYPE,
         "queues": visit.listing(queues_grid(queues_table(view.queues)), "queues"),
         "configs": visit.listing(configs_table(view), "configs"),
     }
@@ -92,7 +95,7 @@ async def plan(visit: Visit) -> Response:
     values = {
         "name": name,
         "resets": listing(resets_table(planned[:PAGE_ROWS]), "", {}),
-        "warning": await application_warning(visit.cluster, name),
+        "warning": jobs_warning(planned) or await application_warning(visit.cluster, name),
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "plan": msgspec.json.encode(planned).decode(),
         "lag": sum(each.end - each.after for each in planned) + sum(each.lag or 0 for each in others),
@@ -109,12 +112,12 @@ def _target(visit: Visit) -> Target:
     if shift:
         if not _SHIFT.fullmatch(shift):
             raise CommandError(f"the shift must be a whole number, not '{shift[:40]}'", ExitCode.USAGE)
-        return Target(None, int(shift))
+        return Target(None, int(shift), keeps_unfinished=bool(visit.text("keep")))
     wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
     refuse_far_future(wanted, position)
     if wanted.stop is not None:
         raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
-    return Target(wanted.start)
+    return Target(wanted.start, keeps_unfinished=bool(visit.text("keep")))
 
 
 def _names(visit: Visit, view: GroupView) -> list[str]:

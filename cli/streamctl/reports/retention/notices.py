@@ -80,13 +80,17 @@ def _notice(kind: HealthKind, reader: Reader, summary: str, command: str = "") -
     )
 
 
+def _amount(reader: Reader, count: int, noun: str) -> str:
+    return f"an unknown number of {noun}s" if reader.policy.trusted(count) is None else counted(count, noun)
+
+
 # --- risks ---
 
 
 def _risks(reader: Reader, offset_retention_ms: int | None) -> Iterator[_Risk]:
     """Yield one risk for all that `retain_for` would end, and one for the size cap, which it would not."""
     policy, noun = reader.policy, "unread record" if reader.kind == "group" else "unfinished record"
-    opening = f"has {counted(reader.unread_count(), noun)} in topic {policy.topic}"
+    opening = f"has {_amount(reader, reader.unread_count(), noun)} in topic {policy.topic}"
     if not reader.is_named and (losses := sorted(_losses(reader, offset_retention_ms))):
         if not reader.unread_count():
             opening = f"has stopped reading topic {policy.topic}"
@@ -162,7 +166,7 @@ def alter_command(topic: str, setting: str, value: str) -> str:
 
 def _holding(reader: Reader) -> str:
     topic, overdue = reader.policy.topic, reader.overdue()
-    amount = counted(sum(overdue.values()), "record")
+    amount = _amount(reader, sum(overdue.values()), "record")
     if "retention_ms" in reader.ages:
         amount += f" (about {size_text(sum(reader.sizes(overdue)))})"
     else:
@@ -186,8 +190,8 @@ def holder_fields(reader: Reader) -> dict[str, Cell]:
     return {
         "name": reader.name,
         "type": reader.kind or None,
-        "unread_records": reader.unread_count() if is_known else None,
-        "retained_records": sum(overdue.values()) if is_known else None,
+        "unread_records": reader.policy.trusted(reader.unread_count()) if is_known else None,
+        "retained_records": reader.policy.trusted(sum(overdue.values())) if is_known else None,
         "retained_bytes": sum(reader.sizes(overdue)) if has_size else None,
         "state": _state(reader),
     }

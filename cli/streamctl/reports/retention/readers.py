@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from streamkeep import TopicPartition
+from streamkeep.mirror.operations.plans import DEFAULT_SKIP
 from streamkeep_common.holds import hold_of, stops_compaction
 from streamkeep_common.mirroring import MIRROR_STATES, actual_gap, skipped_offsets
 from streamkeep_common.settings.topic import COMPACT, DELETE, RETAIN_FOR, retained_for
@@ -31,6 +32,8 @@ class Policy(NamedTuple):
     named: tuple[str, ...]
     can_name: bool
     is_mirror: bool
+    has_unknown_gaps: bool = False
+    """Whether an earlier failover may have skipped offsets. The metadata has only the latest one's."""
 
     @classmethod
     def of(cls, topic: TopicInfo, *, can_name: bool) -> Policy:
@@ -50,7 +53,12 @@ class Policy(NamedTuple):
             retained_for(values),
             can_name and RETAIN_FOR in values,
             topic.mirror.state in MIRROR_STATES,
+            topic.mirror.generation > (0 if topic.mirror.state in MIRROR_STATES else 1),
         )
+
+    def trusted(self, count: int) -> int | None:
+        """Return a number of records that comes from offsets, or None if it may be mostly skipped offsets."""
+        return None if self.has_unknown_gaps and count >= DEFAULT_SKIP else count
 
 
 class Log(NamedTuple):

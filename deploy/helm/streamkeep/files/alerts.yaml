@@ -271,6 +271,11 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "queue {{ $labels.queue }} has too many unfinished jobs to read new ones"}
+  - alert: StreamkeepQueueJobsOverdue
+    expr: max by (namespace, queue) (streamkeep_queue_overdue_seconds) > 300
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "a job of queue {{ $labels.queue }} is {{ $value | humanizeDuration }} overdue"}
   - alert: StreamkeepQueueJobStuck
     expr: max by (namespace, queue) (streamkeep_queue_oldest_lease_seconds) > 3600
     for: 1m

@@ -1,0 +1,149 @@
+"""Counts the jobs of queues that a command is about to drop or repeat, and words the warnings.
+
+A queue's offset is only its oldest unfinished job, so the offsets that a command shows do not reveal these.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from streamctl.reports.queues import describe_queues
+from streamctl.text import counted, seconds_text
+from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.admin.queues import count_jobs
+from streamkeep_common.errors import UnavailableError
+from streamkeep_common.queues import DEAD_LETTERS, PROTOCOL_TYPE
+from streamkeep_common.topics import OFFSETS_TOPIC
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.queues_pb2 import JobCount, QueueInfo
+
+PATIENCE_S = 6.0
+"""How long a deletion waits for the counts. It must work while a queue's host is down."""
+RECOUNTS, RECOUNT_S = 10, 0.25
+"""How often a host that has only estimates is asked again, and at what interval."""
+
+
+class Affected(NamedTuple):
+    """The unfinished jobs before an offset and the finished ones from it on, which are None if unknown."""
+
+    unfinished: int | None
+    finished: int | None
+    is_estimate: bool = False
+
+
+async def affected_at(cluster: Cluster, queue: str, offsets: Mapping[int, int]) -> dict[int, Affected]:
+    """Count a queue's jobs on both sides of an offset in each of these partitions."""
+    counts: Sequence[JobCount] = await count_jobs(cluster.client, queue, offsets)
+    for _ in range(RECOUNTS):
+        if any(each.is_estimate for each in counts):
+            await asyncio.sleep(RECOUNT_S)
+            counts = await count_jobs(cluster.client, queue, offsets)
+    known = {it.partition: Affected(it.unfinished_before, it.finished_from, it.is_estimate) for it in counts}
+    return {each: known.get(each, Affected(None, None)) for each in offsets}
+
+
+def amount(counts: Sequence[int | None], noun: str, qualifier: str = "") -> str:
+    """Return the sum of the counts with its noun, or "" if it is known to be 0."""
+    if None in counts:
+        return f"an unknown number of {noun}s (brokers of 0.6.0 and earlier cannot count them)"
+    return qualifier + counted(total, noun) if (total := sum(filter(None, counts))) else ""
+
+
+def unfinished_amount(affected: Collection[Affected], noun: str = "unfinished job") -> str:
+    qualifier = "about " if any(each.is_estimate for each in affected) else ""
+    return amount([each.unfinished for each in affected], noun, qualifier)
+
+
+async def record_deletion_warnings(cluster: Cluster, before: Mapping[TopicPartition, int]) -> list[str]:
+    """Warn of the jobs and dead letters among the records before these offsets."""
+
+    async def of_queue(info: QueueInfo) -> list[str]:
+        offsets = {it.partition: at for it, at in before.items() if it.topic == info.definition.topic}
+        if letters_end := before.get(TopicPartition(info.definition.dead_letters, 0)):
+            offsets[DEAD_LETTERS] = letters_end
+        jobs = await affected_at(cluster, info.queue, offsets) if offsets else {}
+        letters = [jobs.pop(DEAD_LETTERS)] if letters_end else []
+        return _losses(info, unfinished_amount(jobs.values()), unfinished_amount(letters, "dead letter"))
+
+    async def find() -> list[str]:
+        found = await asyncio.gather(*map(of_queue, await _queues(cluster)))
+        return [text for texts in found for text in texts]
+
+    return await _or_why_not(find()) if before else []
+
+
+async def topic_deletion_warnings(cluster: Cluster, topics: Collection[str]) -> list[str]:
+    """Warn of the jobs and dead letters in these topics."""
+
+    async def find() -> list[str]:
+        found = []
+        for info in await _queues(cluster):
+            jobs = _all_unfinished(info) if info.definition.topic in topics else ""
+            letters = amount([info.dead], "dead letter") if info.definition.dead_letters in topics else ""
+            found += _losses(info, jobs, letters)
+        return found
+
+    return await _or_why_not(find())
+
+
+async def group_deletion_warnings(cluster: Cluster, groups: Collection[str]) -> list[str]:
+    """Warn of what the queues among these groups, or those of share groups, will forget."""
+
+    async def find() -> list[str]:
+        found = []
+        for info in await _queues(cluster, groups):
+            found += _losses(info, _all_unfinished(info), amount([info.dead], "dead letter"))
+            if finished := amount([info.acknowledged], "finished job", "up to "):
+                found.append(f"A new queue on topic '{info.definition.topic}' would run {finished} again.")
+        return found
+
+    return await _or_why_not(find())
+
+
+async def letters_to_discard(cluster: Cluster, queue: str, until: int | None) -> str:
+    """Return how many dead letters `queue discard` would skip, with the noun."""
+    dead = (await cluster.admin.describe_queue(queue)).dead
+    if until is None or not dead:
+        return counted(dead, "dead letter")
+    before = (await affected_at(cluster, queue, {DEAD_LETTERS: until}))[DEAD_LETTERS].unfinished
+    return f"up to {counted(dead if before is None else min(dead, before), 'dead letter')}"
+
+
+async def _queues(cluster: Cluster, groups: Collection[str] | None = None) -> list[QueueInfo]:
+    listed = [each for each in await cluster.admin.list_groups() if each.protocol_type == PROTOCOL_TYPE]
+    names = [it.group for it in listed if groups is None or it.group in groups or it.share_group in groups]
+    if groups is None and await _has_unhosted_groups(cluster):
+        raise UnavailableError("the brokers that host some groups are down")
+    return await describe_queues(cluster, names)
+
+
+async def _has_unhosted_groups(cluster: Cluster) -> bool:
+    """Return whether a listing of groups may have left some out, because no broker hosts them."""
+    if not any(each.fenced for each in (await cluster.admin.describe_cluster()).brokers):
+        return False
+    (topic,) = await cluster.admin.describe_topics([OFFSETS_TOPIC])
+    return not all(each.leader for each in topic.partitions)
+
+
+def _all_unfinished(info: QueueInfo) -> str:
+    counts = info.backlog, info.leased, info.waiting, info.blocked
+    return amount(counts, "unfinished job", "at least " if info.is_incomplete else "")
+
+
+def _losses(info: QueueInfo, *amounts: str) -> list[str]:
+    lost = " and ".join(filter(None, amounts))
+    return [f"The deletion drops {lost} of queue '{info.queue}'."] if lost else []
+
+
+async def _or_why_not(warnings: Awaitable[list[str]]) -> list[str]:
+    try:
+        return await asyncio.wait_for(warnings, PATIENCE_S)
+    except StreamkeepError as error:
+        reason = error.message or str(error)
+    except TimeoutError:
+        reason = f"there was no answer in {seconds_text(PATIENCE_S)}"
+    return [f"The deletion may drop unfinished jobs of queues, which could not be counted: {reason}"]
