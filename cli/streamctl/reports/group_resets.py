@@ -123,7 +123,7 @@ async def _with_jobs(cluster: Cluster, group: str, planned: list[Reset], target:
         raise CommandError(
             f"group '{group}' is not a queue, so it has no unfinished jobs to keep", ExitCode.USAGE
         )
-    changed = {}
+    changed: dict[Reset, Reset] = {}
     for info in queues:
         own = {
             it.topic_partition.partition: it
