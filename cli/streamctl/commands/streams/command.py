@@ -273,7 +273,7 @@ def reset(
     if drop_open_windows and since_ms is None:
         raise click.UsageError("--drop-open-windows needs --to-datetime")
     name = app_name(target)
-    from streamctl.commands.streams.resetting import check_inputs, check_steps, check_time
+    from streamctl.commands.streams.resetting import check_inputs, check_outputs, check_steps, check_time
     from streamctl.connection import ask
     from streamkeep.streams.runtime.registry import Registry
     from streamkeep.streams.topology.changes import time_text
@@ -284,7 +284,7 @@ def reset(
             about, steps, since_ms=since_ms, drops_open_windows=drop_open_windows, validate_only=validate_only
         )
         if validate_only:
-            for warning in await check(cluster, about):
+            for warning in await check(cluster, about) + await check_outputs(cluster, name, about, steps):
                 note(warning)
         return topics
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
 from streamkeep import StreamkeepError
+from streamkeep.streams.runtime.earlier_results import affected_outputs, notes_topic
 from streamkeep.streams.runtime.input_gaps import describe_gaps
 from streamkeep.streams.runtime.open_windows import skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
@@ -75,6 +76,16 @@ async def check_inputs(cluster: Cluster, about: About, since_ms: int = 0) -> lis
     # A table's history matters to joins with a stream, and to steps that aggregate its changes.
     needs_history = streams or any(each.kind in ("window", "other") for each in about.internal.values())
     return await describe_gaps(cluster.client, starts, () if needs_history else about.sources)
+
+
+async def check_outputs(cluster: Cluster, name: str, about: About, steps: Sequence[str]) -> list[str]:
+    """Announce the deletion of the results whose rows are gone."""
+    if not (topics := ", ".join(await affected_outputs(cluster.client, about, steps))):
+        return []
+    return [
+        f"Once the next run has caught up, it deletes its tables' results in {topics} whose rows are gone. "
+        f"To keep them, or if it will not run again, delete the topic {notes_topic(name)} after the reset."
+    ]
 
 
 def _window_warnings(about: About, since: str, *, drops_open_windows: bool) -> list[str]:

@@ -15,6 +15,7 @@ from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.earlier_results import note_results
 from streamkeep.streams.runtime.open_windows import find_open_windows, skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import VERSION, About, Reprocessing
@@ -131,6 +132,7 @@ class Registry:
             topics.append(offsets_topic(self.app))
         await self._check_none_hidden(topics)
         if not validate_only:
+            await note_results(self._client, self.app, about, steps)
             if steps:
                 await self.delete_topics(topics)
                 kept = {topic: each for topic, each in about.internal.items() if topic not in topics}

@@ -27,9 +27,11 @@ from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.salvage import Offsets, commit_up_to_failure, read_again
 from streamkeep.streams.runtime.session import Restored, Session
+from streamkeep.streams.runtime.stale_results import StaleResults
 from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
 from streamkeep.streams.runtime.stopping import AbandonedError, Stopping
 from streamkeep.streams.runtime.turns import Turns
+from streamkeep.streams.topology.about import table_sinks
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownMemberError
@@ -90,6 +92,9 @@ class Worker:
         self._readiness = Readiness(self.layout, self._now_s())
         self._loading_joins: dict[str, asyncio.Task[None]] = {}
         self._watching: asyncio.Task[None] | None = None
+        self._stale_results = StaleResults(session.client, self.layout)
+        self.finding_stale: asyncio.Task[None] | None = None
+        """Set until the stale results from before a reset have been deleted."""
         self._source_ends: dict[TopicPartition, int] = {}
         self._timed = {
             each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
@@ -107,6 +112,8 @@ class Worker:
         await self.session.start()
         self._watching = start_task(watch_inputs(self.session.client, self.layout))
         loader = JoinLoader(self.session.client, self.session.member, self.layout, self._ends or {})
+        if table_sinks(self.layout.graph):
+            self.finding_stale = start_task(self._stale_results.find(loader))
         for join in repartitioned_tables(self.layout):
             self._loading_joins[join.topic] = start_task(loader.wait_for(join))
             self._readiness.loading_joins.add(join.topic)
@@ -127,6 +134,7 @@ class Worker:
         self._process()
         self._measure_lag()
         self._commit_if_due()
+        self._delete_stale_results()
         self._readiness.is_joining = self.session.member.expects_partitions or not self._assigned.issuperset(
             polled.positions
         )
@@ -138,6 +146,12 @@ class Worker:
             members = self._request(self.session.deployment.registry.members)
             others = [each for each in members if each.member_id != self.session.member.identity().member_id]
             self._readiness.note_members(others, now_s)
+
+    def _delete_stale_results(self) -> None:
+        self._stale_results.delete(self.tasks.values(), self.commit)
+        if self.finding_stale is not None and self.finding_stale.done():
+            self.finding_stale.result()
+            self.finding_stale = None
 
     def _poll_wait_s(self) -> float:
         if self._is_busy or self._turns.has_calls():
@@ -245,7 +259,7 @@ class Worker:
         self.restoring, self._readiness.is_joining = [], True
         self._keep_tasks(())
         self._state.publish(None)
-        on_loop(cancel_and_wait, self._watching, *self._loading_joins.values())
+        on_loop(cancel_and_wait, self._watching, self.finding_stale, *self._loading_joins.values())
 
     def _feed(self, polled: Polled) -> None:
         ends = self._ends or {}

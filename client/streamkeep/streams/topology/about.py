@@ -4,6 +4,7 @@ a new version of the program is compatible with that description.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container
 from hashlib import sha256
 from typing import Literal
@@ -17,6 +18,7 @@ from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step, underly
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.topology.describe import as_mermaid, as_text
+from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
 
 VERSION = 1
@@ -105,6 +107,13 @@ class Reprocessing(Struct):
     """The steps whose open windows are rebuilt, even if they began before `since_ms`."""
 
 
+class TableOutput(Struct):
+    """The changelogs that have the keys of a table's output topic, and the table's source topics."""
+
+    changelogs: list[str]
+    sources: list[str]
+
+
 class About(Struct):
     """An application's topology, as recorded in the topic `<app>.about`.
 
@@ -138,6 +147,8 @@ class About(Struct):
     replaced: dict[str, Replaced] = {}
     """What each changed or added step can be rolled back to, for as long as it stores nothing."""
     reprocessing: Reprocessing | None = None
+    table_outputs: dict[str, TableOutput] | None = None
+    """The topics of `table_sinks`, or None if an earlier release wrote this description."""
 
     def topics_of(self, step: str) -> dict[str, InternalTopic]:
         return {topic: each for topic, each in self.internal.items() if each.step == step}
@@ -173,8 +184,27 @@ def about(layout: Layout) -> About:
         keys_as_written=False,
         prefers_plain_values=False,
         whole_keys=True,
+        table_outputs={each.topic: _table_output(each) for each in table_sinks(layout.graph)},
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
     )
+
+
+def table_sinks(graph: Graph) -> list[Step]:
+    """Return the steps that are alone in writing a topic, whose rows follow from those of source tables."""
+    sinks = [each for each in graph.steps if each.role is Role.SINK]
+    writers = Counter(each.topic for each in sinks)
+    return [
+        sink
+        for sink in sinks
+        if sink.is_table
+        and writers[sink.topic] == 1
+        and not any(it.role in _ACCUMULATING for it in sink.upstream())
+    ]
+
+
+def _table_output(sink: Step) -> TableOutput:
+    sources = sorted(each.topic for each in sink.upstream() if each.role is Role.SOURCE)
+    return TableOutput([underlying_table(sink.inputs[0]).topic], sources)
 
 
 def check_compatible(app: str, stored: About, current: About, deleted: Container[str] = ()) -> None:

@@ -1,0 +1,185 @@
+"""Notes which rows an application has in the topics of its tables, before a reset makes it forget them.
+
+The next run writes each result again, so a noted row that it does not write is gone; `stale_results.py` then
+deletes it. The notes have a topic of their own, because a reset deletes all the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+import msgspec
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader, load
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.producer.producer import Producer
+from streamkeep.streams.errors import StateError
+from streamkeep.streams.runtime.rollback import partition_counts
+from streamkeep.streams.topology.about import About, TableOutput
+from streamkeep.streams.topology.reprocessing import stream_topics
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.limits import KIB
+
+_logger = get_logger(__name__)
+
+_MAX_NOTE_BYTES = 512 * KIB
+
+
+class Note(msgspec.Struct):
+    """The rows of one output topic below `ends` are the application's, apart from `foreign_keys`."""
+
+    topic_id: bytes
+    ends: dict[int, int]
+    foreign_keys: set[bytes]
+    dropped_ids: list[bytes]
+    """The changelogs that the reset deletes. If one of them is still in use, the reset was interrupted."""
+
+
+class LiveKeys:
+    """Collects the keys that have a row in a topic, with their partitions. With a note, it leaves out those
+    that are foreign, or have been written since. Pass `apply` to a `Loader`.
+    """
+
+    def __init__(self, note: Note | None = None) -> None:
+        self.partitions: dict[bytes, int] = {}
+        self._note = note
+
+    def apply(self, batch: ConsumedBatch) -> None:
+        partition, note = batch.topic_partition.partition, self._note
+        for key, value, offset in zip(batch.keys or (), batch.values, batch.offsets, strict=False):
+            if key is None:
+                continue
+            if value is None or (
+                note and (offset >= note.ends.get(partition, 0) or key in note.foreign_keys)
+            ):
+                self.partitions.pop(key, None)
+            else:
+                self.partitions[key] = partition
+
+    async def load(self, loader: Loader, topic: str) -> dict[TopicPartition, int]:
+        """Read the whole topic, and return its ends."""
+        await loader.assign_topic(topic)
+        if self._note is not None:  # The noted rows come first, since a key may have changed its partition.
+            await loader.read_to({TopicPartition(topic, it): end for it, end in self._note.ends.items()})
+        return await loader.catch_up()
+
+
+def notes_topic(app: str) -> str:
+    return f"{app}.earlier-results.state"
+
+
+async def read_notes(client: Client, app: str) -> dict[str, Note]:
+    """Return the notes by output topic, except for topics that were deleted or restored since."""
+    try:
+        rows = await load(client, TopicPartition(notes_topic(app), 0))
+        notes = {key.decode(): msgspec.json.decode(value, type=Note) for key, value in rows.items()}
+    except UnknownTopicError:
+        return {}
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StateError(f"topic '{notes_topic(app)}' cannot be read: {error}") from error
+    ids = await topic_ids(client, notes)
+    return {topic: note for topic, note in notes.items() if ids.get(topic) == note.topic_id}
+
+
+async def topic_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
+    """Return the ids of the topics that exist."""
+    names = list(topics)
+    found = await ClusterAdmin(client).describe_topics(names) if names else []
+    for each in found:
+        with suppress(UnknownTopicError):
+            raise_if_error(each.error)
+    return {each.name: each.topic_id for each in found if not each.HasField("error")}
+
+
+async def affected_outputs(client: Client, about: About, steps: Collection[str]) -> dict[str, TableOutput]:
+    """Return the topics of the tables that are written again after a reset of these steps, or of all."""
+    # A source's table that is reset alone is filled without writing anything.
+    dropped = {
+        topic
+        for topic, it in about.internal.items()
+        if not steps or (it.step in steps and it.kind != "table")
+    }
+    outputs = await _presumed_outputs(client, about) if about.table_outputs is None else about.table_outputs
+    existing = await topic_ids(client, outputs)
+    return {topic: it for topic, it in outputs.items() if topic in existing and dropped & {*it.changelogs}}
+
+
+async def note_results(client: Client, app: str, about: About, steps: Collection[str]) -> None:
+    """Write the notes for a reset. An output that cannot be noted causes a warning, and keeps its rows."""
+    for topic, output in (await affected_outputs(client, about, steps)).items():
+        try:
+            await _check_whole(client, [it for it in output.sources if not steps or f"{it}.table" in steps])
+            dropped = [topic for topic, it in about.internal.items() if not steps or it.step in steps]
+            await _write(client, app, topic, await _new_note(client, app, topic, output, dropped))
+        except StreamkeepError as error:
+            _logger.warning(
+                "topic '%s' keeps the earlier results whose rows are gone: %s", topic, error.message
+            )
+
+
+async def _presumed_outputs(client: Client, about: About) -> dict[str, TableOutput]:
+    """Earlier releases did not record which table writes which topic, so any may write a compacted one."""
+    changelogs = [topic for topic, each in about.internal.items() if each.kind in ("table", "table join")]
+    if not (changelogs and about.sinks):
+        return {}
+    output = TableOutput(changelogs, sorted({*about.sources} - {*stream_topics(about)}))
+    return {
+        topic.name: output
+        for topic in await ClusterAdmin(client).describe_topics(about.sinks)
+        if any(each.name == "cleanup_policy" and "compact" in each.value for each in topic.settings)
+    }
+
+
+async def _check_whole(client: Client, sources: Iterable[str]) -> None:
+    """Rows that have expired were not deleted, and the output may be their last copy."""
+    admin = ClusterAdmin(client)
+    for topic, count in (await partition_counts(admin, sources)).items():
+        starts = await admin.list_offsets({TopicPartition(topic, each): "earliest" for each in range(count)})
+        if any(each.offset for each in starts.values_or_raise().values()):
+            raise StateError(
+                f"'{topic}' has lost its oldest records, so a missing row need not be a deleted one"
+            )
+
+
+async def _new_note(
+    client: Client, app: str, topic: str, output: TableOutput, dropped: Iterable[str]
+) -> Note:
+    foreign, ends = await _live_keys(client, topic)
+    for changelog in await topic_ids(client, output.changelogs):
+        foreign -= (await _live_keys(client, changelog))[0]
+    if foreign and (earlier := (await read_notes(client, app)).get(topic)):
+        foreign -= (await _live_keys(client, topic, earlier))[0]
+    if foreign:
+        _logger.warning(
+            "topic '%s' keeps %d row(s) that the application does not know as its own, such as key %r",
+            topic,
+            len(foreign),
+            min(foreign),
+        )
+    view = await client.metadata.topic(topic, timeout_s=client.request_timeout_s)
+    return Note(view.topic_id, ends, foreign, list((await topic_ids(client, dropped)).values()))
+
+
+async def _live_keys(
+    client: Client, topic: str, note: Note | None = None
+) -> tuple[set[bytes], dict[int, int]]:
+    keys = LiveKeys(note)
+    async with Loader(client, keys.apply) as loader:
+        ends = await keys.load(loader, topic)
+    return set(keys.partitions), {each.partition: end for each, end in ends.items()}
+
+
+async def _write(client: Client, app: str, topic: str, note: Note) -> None:
+    if len(data := msgspec.json.encode(note)) > _MAX_NOTE_BYTES:
+        raise StateError("it has too many rows that the application does not know as its own")
+    with suppress(TopicExistsError):
+        await ClusterAdmin(client).create_topic(
+            notes_topic(app), partitions=1, settings={"cleanup_policy": "compact"}
+        )
+    async with Producer(client) as producer:
+        await (await producer.send(notes_topic(app), data, key=topic.encode()))

@@ -1,0 +1,132 @@
+"""Deletes the results from before a reset that the application has not written again once it has caught up.
+
+Each tombstone is written by the task that has its key, which alone knows whether a new result is on its way.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.compacted import Loader
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.foreign_keys import Results
+from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.step import Step, underlying_table
+from streamkeep.streams.engine.tables import TableJoin
+from streamkeep.streams.engine.task import Task
+from streamkeep.streams.runtime.earlier_results import (
+    LiveKeys,
+    Note,
+    notes_topic,
+    read_notes,
+    topic_ids,
+)
+from streamkeep.streams.runtime.join_loading import JoinLoader
+from streamkeep.streams.topology.about import table_sinks
+from streamkeep.streams.topology.layout import Layout
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, UnknownTopicError
+from streamkeep_common.partitioning import positive_murmur2
+
+_logger = get_logger(__name__)
+
+_POLL_S = 0.05
+_RETRY_S = 1.0
+
+
+@dataclass(slots=True)
+class _Found:
+    sink: Step
+    partitions: Mapping[bytes, int]
+    """The keys that have not been written again, and where the output has them."""
+    is_settled: bool = True
+    """False if this process could not decide about one of them."""
+
+
+class StaleResults:
+    """`find` runs on the event loop, and hands the stale keys to `delete` in the processing thread."""
+
+    def __init__(self, client: Client, layout: Layout) -> None:
+        self._client = client
+        self._layout = layout
+        self._app = layout.graph.app
+        self._found: _Found | None = None
+
+    async def find(self, progress: JoinLoader) -> None:
+        """Return when no stale result is left, or after a warning that says why some are."""
+        while True:
+            try:
+                return await self._find_all(progress)
+            except StreamkeepError as error:
+                if not error.retriable:
+                    _logger.warning(
+                        "'%s' cannot finish deleting the results from before its reset: %s",
+                        self._app,
+                        error.message,
+                    )
+                    return None
+            await self._client.clock.sleep(_RETRY_S)
+
+    def delete(self, tasks: Iterable[Task], commit: Callable[[], None]) -> None:
+        """Write and commit the tombstones that belong to these tasks, if `find` has any."""
+        if (found := self._found) is None:
+            return
+        table, count = underlying_table(found.sink.inputs[0]), self._layout.partitions[found.sink]
+        owned = {task.context.partition: task for task in tasks if table in task.operators}
+        deleted: dict[tuple[Task, int], list[bytes]] = defaultdict(list)
+        for key, partition in found.partitions.items():
+            if (task := owned.get(positive_murmur2(key) % count)) is None or _is_waiting(
+                task.operators[table], key
+            ):
+                found.is_settled = False
+            elif not _has_result(task.operators[table], key):
+                deleted[task, partition].append(key)
+        for (task, partition), keys in deleted.items():
+            task.context.write(Write(found.sink.topic, keys, [None] * len(keys), partition=partition))
+        if deleted:
+            commit()
+        self._found = None
+
+    async def _find_all(self, progress: JoinLoader) -> None:
+        if not await topic_ids(self._client, [notes_topic(self._app)]):
+            return
+        notes = await read_notes(self._client, self._app)
+        for sink in (each for each in table_sinks(self._layout.graph) if each.topic in notes):
+            table, note = underlying_table(sink.inputs[0]), notes[sink.topic]
+            if (await topic_ids(self._client, [table.topic])).get(table.topic) not in note.dropped_ids:
+                await progress.wait_for(table)
+                await self._find_in(sink, note)
+        with suppress(UnknownTopicError):  # Another process has been faster.
+            await ClusterAdmin(self._client).delete_topic(notes_topic(self._app))
+
+    async def _find_in(self, sink: Step, note: Note) -> None:
+        stale = LiveKeys(note)
+        async with Loader(self._client, stale.apply) as loader:
+            await stale.load(loader, sink.topic)
+            while stale.partitions:
+                found = self._found = _Found(sink, stale.partitions)
+                while self._found is found:
+                    await self._client.clock.sleep(_POLL_S)
+                if found.is_settled:
+                    return
+                await self._client.clock.sleep(_RETRY_S)
+                await loader.catch_up()
+
+
+def _is_waiting(table: Operator, key: bytes) -> bool:
+    row = table.store.peek(key) if isinstance(table, Results) else None
+    return row is not None and row.waiting is not None
+
+
+def _has_result(table: Operator, key: bytes) -> bool:
+    assert isinstance(table, StatefulOperator), "a table has a store"
+    if (stored := table.store.peek(key)) is None:
+        return False
+    if isinstance(table, TableJoin):
+        return bool(table.step.config.has_result(table.row(0, key), table.row(1, key)))
+    return not isinstance(table, Results) or bool(table.step.config.has_result(stored))

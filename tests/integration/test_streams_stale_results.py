@@ -1,0 +1,103 @@
+"""After a reset, a table's topic equals that of a fresh run, and no other row is ever deleted."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.blocking import Admin
+from streamkeep.streams.topology import about
+from tests.integration.test_streams_deployments import cluster, shop, tables
+from tests.support.waiting import until
+
+__all__ = ["cluster", "shop"]
+
+
+def joining(on=None):
+    def version(shop):
+        orders, customers = tables(shop)
+        orders.join(customers, max, on=on, name="j").to(shop.out)
+
+    return version
+
+
+def copying(shop):
+    shop.table("orders").map(abs).to(shop.out)
+
+
+def stock(shop, version):
+    shop.send("orders", a=97, b=98, d=100)
+    shop.send("customers", a=1, b=1, d=1)
+    shop.run(version)
+
+
+def compact_orders(shop, **rows):
+    """Leave only these rows, without any trace of the others."""
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_topic(shop.topic("orders"))
+        admin.create_topic(shop.topic("orders"), partitions=2)
+    shop.send("orders", **rows)
+
+
+def deleted(shop):
+    return sorted({key for key, row in shop.read() if row is None})
+
+
+def has_notes(shop):
+    with Admin(shop.bootstrap) as admin:
+        return f"{shop.name}.earlier-results.state" in [each.name for each in admin.list_topics()]
+
+
+@pytest.mark.parametrize(("on", "options"), [(None, {}), (chr, {"since_ms": 5})])
+def test_results_are_deleted_with_either_of_their_rows_and_foreign_rows_stay(shop, on, options):
+    stock(shop, joining(on))
+    shop.send("out", x=1)
+    shop.reset(**options)
+    compact_orders(shop, b=98, d=100)
+    shop.send("customers", b=None)
+    shop.run(joining(on))
+    assert deleted(shop) == ["a", "b"] and not has_notes(shop)
+    assert shop.run(joining(on)).written == 0
+
+
+def test_two_running_processes_delete_the_results_of_an_earlier_release(shop, monkeypatch):
+    with monkeypatch.context() as patch:
+        recorded = about.about
+        patch.setattr(
+            "streamkeep.streams.runtime.deployment_plan.about",
+            lambda layout: about.replace(recorded(layout), table_outputs=None),
+        )
+        stock(shop, copying)
+    shop.reset()
+    compact_orders(shop, b=98)
+    with shop.running(copying), shop.running(copying):
+        asyncio.run(until(lambda: not has_notes(shop)))
+    assert deleted(shop) == ["a", "d"]
+
+
+@pytest.mark.parametrize("on", [None, chr])
+def test_a_left_join_that_becomes_an_inner_one_deletes_its_unmatched_rows(shop, on):
+    shop.send("orders", z=122)
+    stock(shop, lambda it: it.table("orders").left_join(it.table(), lambda *_: 0, on=on).to(it.out))
+    shop.follow_advice(joining(on))
+    assert deleted(shop) == ["z"]
+
+
+def test_an_interrupted_reset_remembers_the_results_when_it_is_repeated(shop, monkeypatch):
+    stock(shop, copying)
+    with monkeypatch.context() as patch, pytest.raises(ConnectionError):
+        patch.setattr(ClusterAdmin, "delete_groups", Mock(side_effect=ConnectionError))
+        shop.reset()
+    shop.reset()
+    compact_orders(shop, a=97, b=98)
+    shop.run(copying)
+    assert deleted(shop) == ["d"]
+
+
+def test_rows_that_have_only_expired_keep_their_results(shop, caplog):
+    stock(shop, copying)
+    shop.trim("orders")
+    shop.reset()
+    shop.run(copying)
+    assert not deleted(shop) and "has lost its oldest records" in caplog.text
