@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamkeep.connect.tasks.deletions import DeletionWatch
+from streamkeep._topics.deletions import DeletionWatch
 
 
 @pytest.mark.parametrize(

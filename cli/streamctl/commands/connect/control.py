@@ -87,6 +87,10 @@ def recopy(invocation: Invocation, name: str, table: str, *, deletes_uncertain: 
         await log.write({subject_key("recopy", entry.id, topic): CopyRequest(deletes_uncertain)})
         entry = await change(log, entry, entry.wanted)  # A task reads the requests when it starts.
         _report_outcome(invocation, entry, "requested")
+        note(
+            "Every row is sent again. Readers that take records as events, such as a Streams application "
+            "that sums a stream, count them twice."
+        )
         if entry.wanted != "running":
             note(f"It is {entry.wanted}, and copies {table} when it runs again.")
         elif await _is_served(log, entry):

@@ -12,6 +12,7 @@ from functools import partial
 
 import msgspec
 
+from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
@@ -20,7 +21,6 @@ from streamkeep.connect.records import Range
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
-from streamkeep.connect.tasks.deletions import DeletionWatch
 from streamkeep.connect.tasks.field_watch import FieldWatch
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.recoveries import recoveries_of, recovery_offsets

@@ -13,11 +13,11 @@ from operator import attrgetter
 import msgspec
 
 from streamkeep._cluster.cluster_view import ClusterView
+from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.connect.connector import Batching
 from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of
 from streamkeep.connect.settings.definition import Definition
-from streamkeep.connect.tasks.deletions import DeletionWatch
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset

@@ -160,7 +160,8 @@ class Context:
         if options.errors == "stop":
             raise ProcessingError(description) from error
         self.count_failed(1)
-        self.environment.on_skipped(description)
+        if self.environment.may_warn("failed", step):
+            self.environment.on_skipped(description)
         if options.dead_letter_topic is not None:
             own = batch.headers[index] if batch.headers else ()
             added = [(f"error.{name}", text.encode(errors="replace")) for name, text in facts.items()]

@@ -21,6 +21,11 @@ _logger = get_logger(__name__)
 _HASHES = KeyHashes()
 _MAX_SEEN_KEYS = 100_000
 
+MOVED_ROWS = (
+    "If a table's topic has gained partitions, old rows in a key's former partition can overwrite newer "
+    "ones, also after a reset or in a copy: write the current rows to a new topic, and read that instead."
+)
+
 
 def key_offset(step: Step) -> int:
     """Return the length of the timestamp prefix in the keys of a step's state store, or 0 if they have none.
@@ -138,10 +143,11 @@ class Placement:
             _logger.warning(
                 "step '%s' keeps separate results for equal keys in different partitions of topic '%s': %s. "
                 "Give all producers the same partitioner (partitioner=murmur2_random in librdkafka), or "
-                "repartition the topic with key_by.",
+                "repartition the topic with key_by. Added partitions can also be the cause.%s",
                 self._step.name,
                 topics,
                 evidence,
+                f" {MOVED_ROWS}" if self._step.role is Role.TABLE else "",
             )
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
@@ -160,7 +166,7 @@ class Placement:
         description = (
             f"key {key!r} of topic '{', '.join(topics)}' is in partition {self._partition}, but step "
             f"'{self._step.name}' expects it in partition {_HASHES[key] % self._partitions}: the producer "
-            "uses another partitioner or serializes the key differently"
+            "uses another partitioner or serializes the key differently, or partitions were added since"
         )
         advice = "Repartition the topic with key_by, or read a table with everywhere=True."
         if self._step.role is Role.FOREIGN_KEY:
@@ -168,6 +174,8 @@ class Placement:
                 'Copy the topic with app.table(...).to("copy") and join a table of the copy, or give its '
                 "producers the default partitioner (murmur2_random in librdkafka)."
             )
+        if any(each.is_table for each in self._readers[side]):
+            advice += f" {MOVED_ROWS}"
         if self._is_fatal:
             raise TopologyError(f"{description}, so the join would miss rows", advice=advice)
         self._is_active = False

@@ -53,9 +53,15 @@ def _recounting_steps(operator: Operator) -> list[Step]:
 
 def _remedy(operator: Operator, window: WindowSpec | None) -> str:
     if window is None or window.kind != "fixed" or _recounting_steps(operator):
-        remedy = "Increase grace= to wait for them."
+        remedy = (
+            "Increase grace= to wait for them. That needs a reset: `streamctl streams reset "
+            f"{operator.context.environment.options.name} --to-datetime TIME` also processes them again."
+        )
     else:
         remedy = f"{'Increase' if window.lateness_ms else 'Set'} allowed_lateness= to get corrected results."
     if operator.context.environment.options.idle_after_ms is not None:
-        remedy += " If a source has paused, idle_after=None keeps the clock from advancing event time."
+        remedy += (
+            " If a source has paused, a longer idle_after keeps the clock from advancing event time; "
+            "idle_after=None needs records in every partition."
+        )
     return f'{remedy} Repeated runs with until="end" need finish=False.'

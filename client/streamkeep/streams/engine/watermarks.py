@@ -54,6 +54,11 @@ class Frontier:
         self._confirmed.add(source)
         return self._end_round() if self._confirmed == self._idle else None
 
+    def behind(self, lead_ms: int) -> list[int]:
+        """Return the inputs whose time is at least `lead_ms` before that of another."""
+        newest = max(self._times.values(), default=NO_TIME)
+        return [source for source, time in self._times.items() if max(time, NO_TIME) + lead_ms <= newest]
+
     def _end_round(self) -> Watermark:
         self._confirmed.clear()
         active = [time for source, time in self._times.items() if source not in self._idle]

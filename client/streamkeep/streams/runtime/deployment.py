@@ -199,9 +199,23 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
         (_logger.info if change.is_exact else _logger.warning)("'%s': %s", graph.app, change.text)
     if current != plan.stored:
         await registry.record(current)
+    await _warn_of_endless_retention(admin, graph)
     await retention.load(admin, sorted(graph.output_topics))
     filling = plan_filling(graph, current)
     return Deployment(layout, registry, client_id, retention, chosen, letter_bytes, current, filling)
+
+
+async def _warn_of_endless_retention(admin: ClusterAdmin, graph: Graph) -> None:
+    unread = graph.global_topics.keys() - {each.topic for each in graph.steps if each.role is Role.SOURCE}
+    for topic in await admin.describe_topics(sorted(unread)) if unread else ():
+        if graph.app in retained_for({each.name: each.value for each in topic.settings}):
+            _logger.warning(
+                "topic '%s' keeps its expired records and tombstones forever, because its retain_for names "
+                "'%s', which commits no offsets for a table with everywhere=True. Remove that name: such a "
+                "table is read whole at each start.",
+                topic.name,
+                graph.app,
+            )
 
 
 def keep_formats(graph: Graph, recorded: About) -> None:

@@ -104,6 +104,7 @@ class Ending:
                 return False
             times = [each.frontier.time for task in tasks for each in task.operators.values()]
             quiet_rounds, before = quiet_rounds + 1 if times == before else 0, times
+        worker.warn_of_held_time(patience_ms=0)
         return True
 
     def _drain(self, worker: Worker) -> bool:

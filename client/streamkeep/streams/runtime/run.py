@@ -40,7 +40,6 @@ _logger = get_logger(__name__)
 _Start = Callable[[], Coroutine[Any, Any, None]]
 
 _REJOIN_S = 0.2
-_WARNING_INTERVAL_S = 10.0
 
 _ENDS_SESSION = (
     errors.DeliveryTimeoutError,
@@ -78,7 +77,6 @@ class Run:
         self._async_calls = AsyncCalls(self.metrics, client.rng)
         self._stop_timeout = StopTimeout(stopping, options.stop_timeout_ms)
         self._was_signalled = False
-        self._warned_s = float("-inf")
 
     def run(self, was_signalled: Callable[[], bool], *, to_end: bool) -> None:
         require_real_threads("Streams")
@@ -198,10 +196,7 @@ class Run:
         )
 
     def _warn_of_skipped(self, description: str) -> None:
-        now_s = self._client.clock.monotonic()
-        if now_s >= self._warned_s + _WARNING_INTERVAL_S:
-            self._warned_s = now_s
-            _logger.warning("%s (failed records so far: %d)", description, self.metrics.failed)
+        _logger.warning("%s (failed records so far: %d)", description, self.metrics.failed)
 
     def _on_signal(self) -> None:
         """Stop cleanly on the first Ctrl-C or SIGTERM, and interrupt the run on the second."""

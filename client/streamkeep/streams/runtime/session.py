@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from typing import NamedTuple
 
@@ -24,8 +24,9 @@ from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import restore
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
-from streamkeep.streams.runtime.polling import join
+from streamkeep.streams.runtime.polling import Polled, join, poll
 from streamkeep.streams.runtime.repartition_marks import RepartitionMarks
+from streamkeep.streams.runtime.source_watch import SourceWatch
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copies, separation_error
 from streamkeep.topic_partition import TopicPartition
@@ -91,6 +92,7 @@ class Session:
         self._unacknowledged: list[Deliveries] = []
         self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
         self._repartitions = RepartitionMarks(client, deployment, self._copies)
+        self._sources = SourceWatch(client, deployment.layout.graph, environment)
         self._consumed: dict[TopicPartition, int] = {}
         self._resources = AsyncExitStack()
         self._advertised_as = ""
@@ -114,6 +116,11 @@ class Session:
     async def close(self) -> None:
         async with self._resources:
             await self.restore_only(())
+
+    async def poll(self, wanted: Collection[TopicPartition], timeout_s: float) -> Polled:
+        polled = await poll(self.member, wanted, timeout_s)
+        await self._sources.read(self.member, polled, wanted)
+        return polled
 
     # --- restoring ---
 
@@ -162,6 +169,7 @@ class Session:
             starts = await self.deployment.first_offsets(self.member, sorted({*spec.inputs} - {*offsets}))
             offsets |= await self._with_lead_in(starts)
             offsets |= await self._expired_tables(spec, offsets, backends)
+            await self._sources.begin(offsets, unread=starts)
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
             opened.pop_all()
@@ -241,6 +249,7 @@ class Session:
         For each state store that changed, return the changelog offset after its changes. That offset is 0 for
         in-memory stores, which do not track it.
         """
+        commit.offsets = self._sources.marked(commit.offsets)
         if self._transactional is None:
             await self.write_ahead(commit.writes)
         while self._unacknowledged:

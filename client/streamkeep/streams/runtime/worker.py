@@ -12,6 +12,7 @@ from streamkeep.consumer.group.holdings import Kind, Notice
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.filling.filler import Filler
+from streamkeep.streams.engine.held_time import PATIENCE_MS, HeldTime
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.step import TIMED
 from streamkeep.streams.engine.task import Commit, Task, TaskSpec
@@ -23,7 +24,7 @@ from streamkeep.streams.runtime.live_state import LiveState, Published
 from streamkeep.streams.runtime.loading import read_below
 from streamkeep.streams.runtime.loop_calls import on_loop, on_loop_while
 from streamkeep.streams.runtime.paced_task import PacedTask
-from streamkeep.streams.runtime.polling import Polled, acknowledge, poll
+from streamkeep.streams.runtime.polling import Polled, acknowledge
 from streamkeep.streams.runtime.readiness import Readiness
 from streamkeep.streams.runtime.salvage import Offsets, commit_up_to_failure, read_again
 from streamkeep.streams.runtime.session import Restored, Session
@@ -99,6 +100,7 @@ class Worker:
         self._timed = {
             each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
         }
+        self._held_time = HeldTime(self.layout.graph.steps)
         self._stop_timeout = stop_timeout
         self._turns = Turns(self._environment.caller, self._now_s)
         self._restored: dict[TaskSpec, Restored] = {}
@@ -125,7 +127,7 @@ class Worker:
         if self.restoring:
             self._start_restored()
         wanted = {name for name, each in self.inputs.items() if not each.queue and not self._has_ended(each)}
-        polled = on_loop(poll, self.session.member, wanted, self._poll_wait_s())
+        polled = on_loop(self.session.poll, wanted, self._poll_wait_s())
         if polled.notice is not None:
             self._rebalance(polled.notice)
             return
@@ -227,6 +229,8 @@ class Worker:
         if elapsed_ms < interval_ms:
             return
         self._resent_s += elapsed_ms / 1_000
+        if self._ends is None:
+            self.warn_of_held_time()
         # Repeating timers could otherwise start calls forever, and keep a held task from committing.
         tasks = (task for task, paced in self._turns.paced.items() if not (paced.is_held and task.processes))
         sources = (each for task in tasks for each in task.sources)
@@ -242,6 +246,11 @@ class Worker:
             for source in drained:
                 if ends.get(source.topic_partition) == source.fetched:
                     source.advance_idle_time(min(elapsed_ms, 2 * _MAX_RESEND_INTERVAL_MS))
+
+    def warn_of_held_time(self, patience_ms: int = PATIENCE_MS) -> None:
+        if self._environment.options.idle_after_ms is None:
+            operators = (each for task in self.tasks.values() for each in task.operators.values())
+            self._held_time.check(operators, round(self._now_s() * 1_000), patience_ms)
 
     def is_caught_up(self) -> bool:
         return not (self._has_input() or self._turns.has_calls())

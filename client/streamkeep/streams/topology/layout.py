@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 
+from streamkeep.streams.engine.key_checks import MOVED_ROWS
 from streamkeep.streams.engine.step import READING, STATEFUL, TIMED, Role, Step
 from streamkeep.streams.engine.task import TaskSpec
 from streamkeep.streams.errors import TopologyError
@@ -80,15 +81,20 @@ class Layout:
             if len({each for topic, each in known.items() if topic not in keyed}) <= 1:
                 raise TopologyError(
                     f"a repartition topic needs the same number of partitions as what it joins, but {counts}",
-                    advice=f"Drop the state and start over: streamctl streams reset {self.graph.app}",
+                    advice=f"{self._table_advice(topics)}Drop the state and start over: "
+                    f"streamctl streams reset {self.graph.app}",
                 )
             raise TopologyError(
                 f"topics that are joined need the same number of partitions, but {counts}",
-                advice="Put a key_by before the join, read the table with everywhere=True (a full copy in "
-                f"every process), or, while '{smallest}' is still empty: streamctl topic add-partitions "
-                f"{smallest} {count}",
+                advice=f"{self._table_advice(topics)}Put a key_by before the join, read the table with "
+                f"everywhere=True (a full copy in every process), or, while '{smallest}' is still empty: "
+                f"streamctl topic add-partitions {smallest} {count}",
             )
         self.topic_partitions |= dict.fromkeys(topics, count)
+
+    def _table_advice(self, topics: Container[str]) -> str:
+        tables = (each for each in self.graph.steps if each.role is Role.SOURCE and each.is_table)
+        return f"{MOVED_ROWS} " if any(each.topic in topics for each in tables) else ""
 
     def _size(self, step: Step) -> None:
         count = self.partitions[step] = max(self.topic_partitions[topic] for topic in _read_by(step))
@@ -98,7 +104,8 @@ class Layout:
             raise TopologyError(
                 f"the state of step '{step.name}' has {self.topic_partitions[step.topic]} partitions, "
                 f"but its input now has {count}, so keys have moved",
-                advice=f"Drop the state and start over: streamctl streams reset {self.graph.app}",
+                advice=f"{self._table_advice(_read_by(step))}Drop the state and start over: "
+                f"streamctl streams reset {self.graph.app}",
             )
 
     def _tasks(self, topics: list[str]) -> list[TaskSpec]:

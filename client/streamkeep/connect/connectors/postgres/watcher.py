@@ -115,7 +115,8 @@ class Watcher:
             table.label,
             f"the copy of {table.label} in topic {self._context.routed(table.topic)} may be stale "
             f"(noticed at {iso_text(time_of_ms(known.noticed_ms), 'milliseconds')}): "
-            f"{'; '.join(known.causes)}. To repair it, run: {self._command(table)}",
+            f"{'; '.join(known.causes)}. A new copy sends every row again, so readers that sum the "
+            f"records count them twice. To repair it, run: {self._command(table)}",
         )
 
     async def report_missing_rows(self, table: Table, counts: Counter[Fate]) -> None:

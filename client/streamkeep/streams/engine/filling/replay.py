@@ -34,7 +34,7 @@ def replay(source: Source, read: ReadTopic, *, reports_errors: bool) -> Iterator
     """
     environment = replace(source.context.environment, metrics=Metrics())
     if not reports_errors:
-        environment.on_skipped = lambda _description: None
+        environment.on_skipped, environment.warned_ms = lambda _description: None, dict(environment.warned_ms)
     if not reports_errors or environment.options.errors != "stop":
         environment.options = replace(environment.options, errors="skip")
     context = Context(environment, source.context.partition, {})

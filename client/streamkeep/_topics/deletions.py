@@ -1,4 +1,4 @@
-"""Decides whether compaction may have dropped a tombstone before a sink has read it. No I/O.
+"""Decides whether compaction may have dropped a tombstone before a reader has seen it. No I/O.
 
 The evidence is that of a mirror link: a fetched batch says that tombstones or transaction markers were
 dropped from it. That is harmless if the reader's lag is below their retention, or if the batch was compacted
@@ -12,20 +12,20 @@ from collections.abc import Sequence
 
 
 class DeletionWatch:
-    """Follows a sink's reads of one partition, from the offset `position` and the time `now_ms` on."""
+    """Follows the reads of one partition, from the offset `position` and the time `now_ms` on."""
 
     def __init__(
         self, position: int = 0, now_ms: int = 0, *, compacted_end: int = 0, current_ms: int = 0
     ) -> None:
         self.compacted_end = compacted_end
-        """The offset below which the partition was compacted when the connector began to read it."""
+        """The offset below which the partition was compacted when the reader first began."""
         self._position = position
         self._written_ms = self._read_ms = current_ms
         """When the records that are written, and those below `_read_end`, were all that there were."""
         self._read_end = position
         self._drained_ms = now_ms
         self.lag_at_gap_ms: int | None = None
-        """The sink's greatest possible lag when it met a suspicious gap. The task resets it."""
+        """The reader's greatest possible lag when it met a suspicious gap. The caller resets it."""
 
     def read(
         self, batches: Sequence[Sequence[int]], position: int, dropped_end: int, now_ms: int, *, is_end: bool

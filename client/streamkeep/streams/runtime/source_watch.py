@@ -1,0 +1,162 @@
+"""Warns of source topics that make results wrong: by tombstones that expired unread, or by a second copy.
+
+What it knows of a partition is committed in the metadata of that partition's offset.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Mapping
+from contextlib import suppress
+from zlib import crc32
+
+import msgspec
+
+from streamkeep._cluster.client import Client
+from streamkeep._topics.deletions import DeletionWatch
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.consumer.member import Member
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import compacted_end
+from streamkeep.streams.engine.context import Environment
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.runtime.polling import Polled
+from streamkeep.streams.topology.graph import Graph
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError
+
+_logger = get_logger(__name__)
+
+Offsets = Mapping[TopicPartition, CommittedOffset]
+
+_COPIED = ("op", b"r")
+"""The header of a row that the PostgreSQL source has read from a snapshot."""
+_COUNTING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS)
+
+
+class _Metadata(msgspec.Struct, omit_defaults=True):
+    compacted_end: int = 0
+    current_ms: int = 0
+    """These two are the state of a `DeletionWatch`."""
+    snapshot: int = 0
+    """A hash that identifies the latest snapshot of which rows were read."""
+
+
+class SourceWatch:
+    """Follows the source partitions of one session. All its methods run on the event loop."""
+
+    def __init__(self, client: Client, graph: Graph, environment: Environment) -> None:
+        self._client = client
+        self._app = graph.app
+        self._environment = environment
+        self._tables = {each.topic for each in graph.steps if each.role is Role.SOURCE and each.is_table}
+        self._counting: dict[str, list[str]] = {}
+        """For each topic, the steps that count a row again when it is sent again."""
+        for step in (each for each in graph.steps if each.role in _COUNTING):
+            for topic in _repeating_topics(step):
+                self._counting.setdefault(topic, []).append(step.name)
+        self._deletions: dict[TopicPartition, DeletionWatch] = {}
+        self._snapshots: dict[TopicPartition, int] = {}
+        """It has only the partitions of which records have been read."""
+
+    async def begin(self, offsets: Offsets, unread: Container[TopicPartition]) -> None:
+        """Start at these offsets. The application has never committed one in the `unread` partitions."""
+        now_ms = self._client.clock.now_ms()
+        for each, at in offsets.items():
+            known = _Metadata()
+            with suppress(msgspec.DecodeError):  # An operator has set the offset.
+                known = msgspec.json.decode(at.metadata, type=_Metadata)
+            if each in unread or not at.offset:
+                self._snapshots.pop(each, None)
+                known = _Metadata(await self._compacted_end(each), now_ms)
+            else:
+                self._snapshots[each] = known.snapshot
+            if each.topic in self._tables:
+                self._deletions[each] = DeletionWatch(
+                    at.offset,
+                    now_ms,
+                    compacted_end=known.compacted_end,
+                    current_ms=known.current_ms or at.commit_time_ms,
+                )
+
+    async def read(self, member: Member, polled: Polled, wanted: Container[TopicPartition]) -> None:
+        """Look at the result of a poll for the `wanted` partitions."""
+        offsets, now_ms, gaps = defaultdict(list), self._client.clock.now_ms(), []
+        for batch in polled.batches:
+            offsets[batch.topic_partition].append(batch.offsets)
+            if batch.topic_partition.topic in self._counting:
+                self._check_copies(batch)
+        for each, watch in self._deletions.items():
+            if each in wanted and each in polled.positions:
+                position, lag = polled.positions[each]
+                watch.read(offsets[each], position, member.readers[each].dropped_end, now_ms, is_end=lag == 0)
+                if watch.lag_at_gap_ms is not None:
+                    gaps.append((each.topic, watch.lag_at_gap_ms))
+                    watch.lag_at_gap_ms = None
+        for topic, lag_ms in gaps:
+            await self._check_gap(topic, lag_ms)
+
+    def marked(self, offsets: Offsets) -> dict[TopicPartition, CommittedOffset]:
+        """Return the offsets with the metadata from which `begin` continues."""
+        result = dict(offsets)
+        for each, at in offsets.items():
+            known = _Metadata(snapshot=self._snapshots.get(each, 0))
+            if (watch := self._deletions.get(each)) is not None:
+                known.compacted_end, known.current_ms = watch.compacted_end, watch.written(at.offset)
+            if fields := msgspec.to_builtins(known):
+                metadata = msgspec.json.encode(msgspec.json.decode(at.metadata) | fields)
+                result[each] = at._replace(metadata=metadata.decode())
+        return result
+
+    async def _compacted_end(self, partition: TopicPartition) -> int:
+        if partition.topic in self._tables:
+            with suppress(InvalidRequestError):  # An older broker does not tell, so only the time counts.
+                return await compacted_end(self._client, partition)
+        return 0
+
+    async def _check_gap(self, topic: str, lag_ms: int) -> None:
+        with suppress(StreamkeepError):  # Without the setting, the suspicion stands.
+            settings = await ClusterAdmin(self._client).describe_topic_settings(topic)
+            if lag_ms < int(settings["delete_retention_ms"].value):
+                return
+        if self._environment.may_warn("missed deletions", topic):
+            _logger.warning(
+                "the table of '%s' may keep deleted rows, because compaction has removed tombstones or "
+                "transaction markers that the application had not read. `streamctl streams reset %s` removes "
+                "such rows; --dry-run shows what it loses. To prevent this, add the application to the "
+                "topic's retain_for.",
+                topic,
+                self._app,
+            )
+
+    def _check_copies(self, batch: ConsumedBatch) -> None:
+        name = batch.topic_partition
+        for index, headers in batch.headers.items():
+            if _COPIED in headers:
+                snapshot = crc32(dict(headers).get("committed_ms") or b"unknown")
+                if snapshot != self._snapshots.get(name, 0 if index else snapshot):
+                    self._warn_of_copy(name, batch.offsets[index])
+                self._snapshots[name] = snapshot
+        self._snapshots.setdefault(name, 0)
+
+    def _warn_of_copy(self, partition: TopicPartition, offset: int) -> None:
+        if self._environment.may_warn("second copy", partition.topic):
+            _logger.warning(
+                "%s has another copy of its table from offset %d on, as after `connect recopy`. Unless it "
+                "only resumes an interrupted first copy, or the program drops records with the header op=r, "
+                "these steps count its rows again: %s. To count each row once, use "
+                "app.table(...).group_by(...).agg(...).",
+                partition,
+                offset,
+                ", ".join(self._counting[partition.topic]),
+            )
+
+
+def _repeating_topics(step: Step) -> set[str]:
+    """Return the topics whose repeated records reach a step. A table that is only looked up sends none."""
+    if step.role is Role.SOURCE:
+        return {step.topic}
+    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
+    return set().union(*map(_repeating_topics, inputs))
