@@ -76,6 +76,20 @@ def test_open_windows_outlive_a_failure_in_the_lead_in_and_further_resets(shop, 
     assert (counts(shop), dict(shop.read("other"))) == ([(100, 4)], {"a": 1})
 
 
+def test_an_open_rollup_is_rebuilt_and_counts_a_correction_once(shop, caplog):
+    def version(shop):
+        tens = shop.orders().window(tumbling("10ms"), allowed_lateness="1s").count()
+        tens.window(tumbling("100ms")).agg(n=total(lambda it: it.value)).to(shop.out)
+
+    sell(shop, 105, 125, 145)
+    shop.run(version, finish=False)
+    shop.reset(since_ms=140)
+    shop.run(version, finish=False)
+    sell(shop, 106)
+    shop.run(version)
+    assert counts(shop) == [(100, {"n": 4})] and "no longer corrects closed windows" in caplog.text
+
+
 def test_an_open_session_is_found_in_state_that_is_not_plain_json(shop):
     def version(shop):
         seen = shop.orders().window(session("30ms")).fold(set, lambda all_, it: all_ | {it}, merge=set.union)

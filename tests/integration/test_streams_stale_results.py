@@ -7,6 +7,7 @@ import pytest
 
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.blocking import Admin
+from streamkeep.streams import count
 from streamkeep.streams.topology import about
 from tests.integration.test_streams_deployments import cluster, shop, tables
 from tests.support.waiting import until
@@ -82,6 +83,19 @@ def test_a_left_join_that_becomes_an_inner_one_deletes_its_unmatched_rows(shop, 
     stock(shop, lambda it: it.table("orders").left_join(it.table(), lambda *_: 0, on=on).to(it.out))
     shop.follow_advice(joining(on))
     assert deleted(shop) == ["z"]
+
+
+@pytest.mark.parametrize("steps", [(), ("g",)])
+def test_only_the_groups_that_are_gone_are_deleted(shop, steps):
+    def version(least):
+        return lambda it: (
+            it.table("orders").group_by(lambda row: str(max(row, least))).agg(name="g", n=count()).to(it.out)
+        )
+
+    stock(shop, version(0))
+    shop.reset(*steps)
+    shop.run(version(98))
+    assert deleted(shop) == ["97"] and dict(shop.read())["98"] == {"n": 2}
 
 
 def test_an_interrupted_reset_remembers_the_results_when_it_is_repeated(shop, monkeypatch):

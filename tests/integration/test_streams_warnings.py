@@ -1,6 +1,7 @@
 """An application says when its input makes results wrong or late, and is silent when it does not."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -8,13 +9,21 @@ from streamkeep import Client, TopicPartition
 from streamkeep.blocking import Admin, Producer
 from streamkeep.streams import TopologyError, session, tumbling
 from streamkeep.streams.runtime.state_marks import has_records
-from tests.integration.test_streams_deployments import cluster, shop
+from streamkeep.streams.runtime.worker import Worker
+from streamkeep.testing import Cluster
+from tests.integration.test_streams_deployments import shop
 from tests.support.cli.program import Streamctl
 from tests.support.waiting import until
 
-__all__ = ["cluster", "shop"]
+__all__ = ["shop"]
 
 HOUR = 3_600_000
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(broker_settings={"compaction_check_ms": "500"}) as cluster:
+        yield cluster
 
 
 def alter(shop, topic, **settings):
@@ -59,6 +68,19 @@ def test_a_partition_that_holds_time_back_is_named(shop, caplog, is_merged):
         shop.send(topic, 5 * HOUR - 600_000, a=1, d=1)
     shop.run(version, finish=False, idle_after=None)
     assert "is waiting" not in caplog.text
+
+
+def test_a_running_application_names_an_empty_partition(shop, caplog, monkeypatch):
+    monkeypatch.setattr(Worker.warn_of_held_time, "__defaults__", (100,))
+    shop.send("orders", HOUR, a=1)
+    app = shop.build(lambda it: it.orders().key_by(str).window(session("1m")).count(), idle_after=None)
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(app.run, shop.bootstrap)
+        try:
+            asyncio.run(until(lambda: "holds event time back" in caplog.text))
+        finally:
+            app.stop()
+            run.result()
 
 
 def test_what_compaction_has_removed_is_announced_and_a_reset_deletes_the_rows(shop, caplog, tmp_path):

@@ -158,5 +158,7 @@ def _repeating_topics(step: Step) -> set[str]:
     """Return the topics whose repeated records reach a step. A table that is only looked up sends none."""
     if step.role is Role.SOURCE:
         return {step.topic}
+    if step.role is Role.GROUP:  # It emits only results that have changed.
+        return set()
     inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
     return set().union(*map(_repeating_topics, inputs))

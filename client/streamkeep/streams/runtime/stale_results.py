@@ -10,13 +10,12 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import Loader
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
-from streamkeep.streams.engine.step import Step, underlying_table
+from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.runtime.earlier_results import (
@@ -27,15 +26,16 @@ from streamkeep.streams.runtime.earlier_results import (
     topic_ids,
 )
 from streamkeep.streams.runtime.join_loading import JoinLoader
+from streamkeep.streams.runtime.session import Session
+from streamkeep.streams.runtime.state_marks import has_marks
 from streamkeep.streams.topology.about import table_sinks
-from streamkeep.streams.topology.layout import Layout
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError
 from streamkeep_common.partitioning import positive_murmur2
 
 _logger = get_logger(__name__)
 
-_POLL_S = 0.05
+_POLL_S = 0.1
 _RETRY_S = 1.0
 
 
@@ -51,10 +51,11 @@ class _Found:
 class StaleResults:
     """`find` runs on the event loop, and hands the stale keys to `delete` in the processing thread."""
 
-    def __init__(self, client: Client, layout: Layout) -> None:
-        self._client = client
-        self._layout = layout
-        self._app = layout.graph.app
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._client = session.client
+        self._layout = session.deployment.layout
+        self._app = self._layout.graph.app
         self._found: _Found | None = None
 
     async def find(self, progress: JoinLoader) -> None:
@@ -99,10 +100,27 @@ class StaleResults:
         for sink in (each for each in table_sinks(self._layout.graph) if each.topic in notes):
             table, note = underlying_table(sink.inputs[0]), notes[sink.topic]
             if (await topic_ids(self._client, [table.topic])).get(table.topic) not in note.dropped_ids:
+                await self._wait_for_tasks(table)
                 await progress.wait_for(table)
                 await self._find_in(sink, note)
         with suppress(UnknownTopicError):  # Another process has been faster.
             await ClusterAdmin(self._client).delete_topic(notes_topic(self._app))
+
+    async def _wait_for_tasks(self, table: Step) -> None:
+        """Wait for the first commit of each task that fills a step before this table. Until then, its earlier
+        offsets would make it look caught up.
+        """
+        added = self._session.deployment.added
+        filled = {
+            each.topic for each in table.upstream() if each.topic in added and each.role is not Role.TABLE
+        }
+        for spec in self._layout.tasks:
+            wanted, first = (
+                {it: added[it.topic] for it in spec.changelogs if it.topic in filled},
+                spec.inputs[0],
+            )
+            while wanted and not has_marks((await self._session.member.committed([first]))[first], wanted):
+                await self._client.clock.sleep(_POLL_S)
 
     async def _find_in(self, sink: Step, note: Note) -> None:
         stale = LiveKeys(note)

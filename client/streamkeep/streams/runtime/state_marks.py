@@ -123,6 +123,12 @@ def is_own(at: CommittedOffset) -> bool:
     return _metadata(at) is not None
 
 
+def has_marks(at: CommittedOffset | None, identities: Mapping[TopicPartition, str]) -> bool:
+    """Return whether a task has committed this offset together with these changelogs."""
+    marks = (at and (metadata := _metadata(at)) and metadata.state) or {}
+    return all(_key(each) in marks and marks[_key(each)][0] == own for each, own in identities.items())
+
+
 def is_unmarked(at: CommittedOffset) -> bool:
     """Return whether an earlier release has committed this offset."""
     return (metadata := _metadata(at)) is not None and metadata.state is None

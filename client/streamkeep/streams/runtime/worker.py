@@ -93,7 +93,7 @@ class Worker:
         self._readiness = Readiness(self.layout, self._now_s())
         self._loading_joins: dict[str, asyncio.Task[None]] = {}
         self._watching: asyncio.Task[None] | None = None
-        self._stale_results = StaleResults(session.client, self.layout)
+        self._stale_results = StaleResults(session)
         self.finding_stale: asyncio.Task[None] | None = None
         """Set until the stale results from before a reset have been deleted."""
         self._source_ends: dict[TopicPartition, int] = {}

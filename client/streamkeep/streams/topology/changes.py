@@ -8,7 +8,14 @@ from typing import NamedTuple
 
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.engine.windows.corrections import recount_warning, recounted_windows
-from streamkeep.streams.topology.about import About, InternalTopic, Reprocessing, kept_aggregates, misfit
+from streamkeep.streams.topology.about import (
+    About,
+    InternalTopic,
+    Reprocessing,
+    kept_aggregates,
+    misfit,
+    table_sinks,
+)
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.reprocessing import (
     after_sessions,
@@ -76,20 +83,21 @@ def _feeding_table_joins(step: Step) -> Iterator[Step]:
 
 
 def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> Iterator[Change]:
-    """A join that starts again does not know its earlier results, so it cannot delete them."""
+    """A join that starts again does not know its earlier results, apart from those that a reset has noted."""
     for sink in (each for each in layout.graph.steps if each.role is Role.SINK and each.is_table):
+        remedy = "to drop those, delete the topic when you reset the step"
+        if sink in table_sinks(layout.graph):
+            remedy = "those that `streams reset` has announced are deleted once the application has caught up"
         joins = (each for each in sink.upstream() if each.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY))
         if sink.topic in existing and any(each.topic not in stored.internal for each in joins):
             yield Change(
-                f"topic '{sink.topic}' keeps any earlier row for which its join now has no result; "
-                "to drop those, delete the topic when you reset the join",
+                f"topic '{sink.topic}' keeps any earlier row for which its join now has no result; {remedy}",
                 is_exact=False,
             )
         groups = (each for each in sink.upstream() if each.role is Role.GROUP)
         if sink.topic in existing and any(each.topic not in stored.internal for each in groups):
             yield Change(
-                f"topic '{sink.topic}' keeps any earlier group that now has no rows; "
-                "to drop those, delete the topic when you reset the aggregate",
+                f"topic '{sink.topic}' keeps any earlier group that now has no rows; {remedy}",
                 is_exact=False,
             )
 
