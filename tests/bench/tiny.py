@@ -55,7 +55,10 @@ SIZES = {
         "--records 3000 --rounds 1 --peers none",
         {"MAX_WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},
     ),
-    "bench.streams.__main__": ("--rounds 1 --peers none", {"OURS": ["memory", "exactly_once-key_by"]}),
+    "bench.streams.__main__": (
+        "--rounds 1 --peers none",
+        {"OURS": ["memory", "exactly_once-key_by"], "TABLE_ROWS": 2_000},
+    ),
     "bench.tables": ("--rounds 1", {"LARGE_BYTES": 1}),
     "bench.tier": ("", {}),
     "bench.tls": ("--brokers 1 --rounds 1 --records 2000", {}),

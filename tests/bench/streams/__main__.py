@@ -38,6 +38,7 @@ OURS = [
     "at_least_once-key_by",
     "exactly_once-key_by",
 ]
+TABLE_ROWS = 1_000_000
 RATIOS = [
     ("memory", "bytewax-msgspec"),
     ("memory", "bytewax-orjson"),
@@ -98,6 +99,12 @@ def measure(drivers, rounds, windows):
             print(f"{one} / {other}: {medians[one] / medians[other]:.2f}")
 
 
+def measure_table_aggregates(command, rounds):
+    for mode, what in (("group_by", "count and total"), ("group_by-extremes", "also mean, least and most")):
+        rate = median(drive(command, f"{mode}:{TABLE_ROWS}")["rate"] for _ in range(rounds))
+        print(f"group_by of {TABLE_ROWS:,} rows, {what}: {rate:,.0f} updates a CPU second (target: 100,000)")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--file")
@@ -127,6 +134,7 @@ def main():
             drive(theirs, "produce")
             drivers |= dict.fromkeys(["bytewax-msgspec", "bytewax-orjson", "quix", "faust"], theirs)
         measure(drivers, arguments.rounds, windows)
+        measure_table_aggregates(ours, arguments.rounds)
         restores = dict.fromkeys(["restore-memory", "restore-sqlite"], ours)
         if arguments.peers != "none":
             restores[f"{RELEASE} restore-sqlite"] = earlier

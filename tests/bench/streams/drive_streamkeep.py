@@ -3,16 +3,25 @@
 import gc
 import json
 import os
+import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from job import BATCH, BOOTSTRAP, FILE, MODE, Flight, columns
+from msgspec import Struct
 
+from streamkeep import streams
 from streamkeep.blocking import Admin, Producer
-from streamkeep.streams import App, tumbling
+from streamkeep.streams import App, View, tumbling
 from streamkeep.streams.engine.context import Write
 
 KEYS = 1_000_000
+GROUPS = 1_000
+
+
+class Order(Struct):
+    shop: str
+    cents: int
 
 
 def application(**options):
@@ -72,10 +81,36 @@ def restore():
     return {"seconds": seconds}
 
 
+def aggregate_table():
+    """Each row is added, and then changed, which moves half of them. The mode ends with their number."""
+    name, rows, rng = f"orders-{os.getpid()}", int(MODE.rpartition(":")[2]), random.Random(0)
+    numbers = [*range(rows), *rng.sample(range(rows), rows)]
+    shops = [(number + (index >= rows) * (index % 2)) % GROUPS for index, number in enumerate(numbers)]
+    cents = [rng.randrange(100_000) for _ in numbers]
+    values = [b'{"shop":"s%d","cents":%d}' % each for each in zip(shops, cents, strict=True)]
+    produce(name, [b"order-%d" % each for each in numbers], values)
+    kinds = ["count", "total", *(["mean", "least", "most"] if "extremes" in MODE else [])]
+    aggregates = {kind: getattr(streams, kind)(lambda order: order.cents) for kind in kinds[1:]}
+    app = App(name)
+    groups = app.table(name, key=str, value=Order).group_by(lambda order: order.shop)
+    groups.agg(count=streams.count(), **aggregates).to(f"{name}-totals")
+    gc.freeze()
+    began_s = time.process_time()
+    rate = app.run(BOOTSTRAP, until="end").read / (time.process_time() - began_s)
+    with View(BOOTSTRAP, f"{name}-totals", key=str, value=dict) as totals:
+        assert [sum(row[kind] for _, row in totals.items()) for kind in kinds[:2]] == [
+            rows,
+            sum(cents[rows:]),
+        ]
+    return {"rate": rate}
+
+
 MODES = {
     "produce": lambda: produce("flights", *columns()),
     "memory": from_memory,
+    "group_by": aggregate_table,
+    "group_by-extremes": aggregate_table,
     "restore-memory": restore,
     "restore-sqlite": restore,
 }
-print(json.dumps(MODES.get(MODE.removesuffix("-key_by"), end_to_end)()))
+print(json.dumps(MODES.get(MODE.removesuffix("-key_by").partition(":")[0], end_to_end)()))

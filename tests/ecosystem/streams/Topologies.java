@@ -125,7 +125,8 @@ public class Topologies {
             case "filter" -> table.filter((key, value) -> value % 4 != 0);
             case "map" -> table.mapValues(value -> value + 1);
             case "group_by" -> aggregate(
-                node.get("kind").asText(), table.groupBy((key, value) -> KeyValue.pair(foreignKey(value), value)));
+                node.get("kind").asText(),
+                table.groupBy((key, value) -> KeyValue.pair(FLUSH.equals(key) ? null : foreignKey(value), value)));
             case "changes" -> table.toStream().filter((key, value) -> value != null);
             default -> node.path("on").asBoolean()
                 ? isLeft ? table.leftJoin(other, on, Topologies::mix) : table.join(other, on, Topologies::mix)
