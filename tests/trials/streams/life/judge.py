@@ -6,7 +6,7 @@ from collections import defaultdict
 
 import duckdb
 
-from tests.trials.streams.life.program import AGGREGATES, EVERY_MS, GRACE_MS
+from tests.trials.streams.life.program import AGGREGATES, EVERY_MS, GRACE_MS, SLICE_MS
 
 SCHEMA = """
 CREATE TABLE input (topic TEXT, key TEXT, value JSON, time BIGINT);
@@ -22,6 +22,14 @@ COLUMNS = {
     "spent": "coalesce(sum(amount) FILTER (id >= {}), 0)",
     "most": "max(amount) FILTER (id >= {})",
 }
+OF_GROUPS = {
+    "count": "count(points)",
+    "count_distinct": "count(DISTINCT points)",
+    "least": "min(points)",
+    "mean": "sum(points) / count(points)",
+    "most": "max(points)",
+    "total": "sum(points)",
+}
 NEWEST = "QUALIFY time = max(time) OVER (PARTITION BY key)"
 
 
@@ -32,6 +40,7 @@ class Judge:
         self._database = duckdb.connect(config={"threads": 1})
         self._database.execute(SCHEMA)
         self._located = {}
+        self._groups = {}
         self.rewind(0, 0)
 
     def rewind(self, first, time_ms):
@@ -57,6 +66,8 @@ class Judge:
                 self._since[step, column] = self.first
             if "-located' keeps any earlier row" in warning:
                 self._located.clear()
+            if "-grouped' keeps any earlier group" in warning:
+                self._groups.clear()
             if "step 'windows' drops late records" in warning:
                 self._late += backlog
 
@@ -82,7 +93,10 @@ class Judge:
         if feature == "located":
             self._located.update(records)
             return [(key, row) for key, row in self._located.items() if row is not None]
-        if feature == "windows":
+        if feature == "grouped":
+            self._groups.update(records)
+            return [(key, row) for key, row in self._groups.items() if row is not None]
+        if feature in ("windows", "rollup"):
             return {(key, window["start_ms"]): (key, window) for key, window in records}.values()
         return dict(records).items() if feature in ("totals", "visits") else records
 
@@ -101,6 +115,22 @@ class Judge:
             SELECT c.key, {{customer: struct_pack(region, tier), region: if(tax IS NULL, NULL, {{tax: tax}})}}
             FROM (FROM customers {NEWEST}) c LEFT JOIN (FROM regions {NEWEST}) r ON region = r.key
             WHERE tier >= {least_tier} AND ({how == "left_join"} OR tax IS NOT NULL)"""
+
+    def _grouped_query(self, rows, by, least_tier, columns, **_):
+        return f"""
+            SELECT {by}::TEXT, {{{", ".join(f"'{each}': {OF_GROUPS[each]}" for each in columns)}}}
+            FROM (SELECT region, tier, tier + {"tax" if rows == "taxed" else 0} AS points
+                  FROM (FROM customers {NEWEST}) LEFT JOIN (FROM regions {NEWEST}) r ON region = r.key)
+            WHERE tier >= {least_tier} AND points IS NOT NULL GROUP BY {by}"""
+
+    def _rollup_query(self, by, time_ms):
+        value = "{slices: count(*), orders: sum(n), fewest: min(n)}"
+        return f"""
+            SELECT {by}, {{start_ms: start, end_ms: start + {EVERY_MS}, value: {value}}}
+            FROM (SELECT {by}, time - time % {EVERY_MS} AS start, time // {SLICE_MS}, count(*) AS n
+                  FROM orders WHERE id >= {self._since["slices", ""]} GROUP BY ALL)
+            WHERE start BETWEEN {self._earliest_ms} AND {time_ms - EVERY_MS}
+            GROUP BY {by}, start HAVING start > {self._closed_ms - EVERY_MS}"""
 
     def _totals_query(self, by, columns, step="totals", **_):
         return (

@@ -3,17 +3,37 @@
 import asyncio
 import time
 from dataclasses import dataclass, field, make_dataclass
+from functools import cached_property
 
 import msgspec
 import pydantic
 
-from streamkeep.streams import App, Process, count, hopping, most, total
+from streamkeep.streams import (
+    App,
+    Process,
+    count,
+    count_distinct,
+    hopping,
+    least,
+    mean,
+    most,
+    total,
+    tumbling,
+)
 
 GRACE_MS = 40
 AGGREGATES = [("n",), ("n", "spent"), ("most", "n", "spent")]
+OF_GROUPS = {each.__name__: each for each in (count, count_distinct, least, mean, most, total)}
 CHOICES = {
     "joined": {"how": ["join", "left_join"], "least_tier": [0, 2], "factor": [1, 10, 100]},
     "located": {"how": ["join", "left_join"], "least_tier": [0, 2]},
+    "grouped": {
+        "rows": ["customers", "taxed"],
+        "by": ["region", "tier"],
+        "least_tier": [0, 2],
+        "columns": [("count", "total"), tuple(OF_GROUPS)],
+    },
+    "rollup": {"by": ["customer", "currency"]},
     "totals": {"by": ["customer", "currency"], "columns": AGGREGATES},
     "visits": {"by": ["customer", "currency"], "columns": AGGREGATES[:2]},
     "windows": {
@@ -24,6 +44,8 @@ CHOICES = {
     },
 }
 EVERY_MS = 100
+SLICE_MS = 20
+"""Less than the disorder of the orders, so that many of these windows are corrected."""
 MODELS = ("dataclass", "struct", "pydantic")
 
 
@@ -98,7 +120,7 @@ class Program:
         orders = self.app.stream(f"{name}-orders", key=str, value=order)
         self._orders = service.after("orders", orders, value=order)
         self._orders.map(lambda order: {"order": order}).to(f"{name}-copied")
-        if version.keys() & {"joined", "located"}:
+        if version.keys() & {"grouped", "joined", "located"}:
             customer = model(kind, "Customer", ("region", str), ("tier", int, 1))
             self._customers = self.app.table(f"{name}-customers", key=str, value=customer)
         for feature, choices in sorted(version.items()):
@@ -115,13 +137,35 @@ class Program:
         return self._service.after("joined", getattr(self._orders, how)(table, merge, name="joined"))
 
     def _located(self, how, least_tier):
-        region = model(self._kind, "Region", ("tax", int, 19))
         return getattr(self._of_tier(least_tier), how)(
-            self.app.table(f"{self.app.name}-regions", key=str, value=region),
+            self._regions,
             lambda customer, region: {"customer": customer, "region": region},
             on=lambda customer: customer.region,
             name="located",
         )
+
+    @cached_property
+    def _regions(self):
+        region = model(self._kind, "Region", ("tax", int, 19))
+        return self.app.table(f"{self.app.name}-regions", key=str, value=region)
+
+    def _grouped(self, rows, by, least_tier, columns):
+        def with_points(customer, region=None):
+            points = customer.tier + (region.tax if region else 0)
+            return {"region": customer.region, "tier": str(customer.tier), "points": points}
+
+        table = self._of_tier(least_tier)
+        if rows == "taxed":
+            table = table.join(self._regions, with_points, on=lambda customer: customer.region, name="taxed")
+        else:
+            table = table.map(with_points)
+        aggregates = {each: OF_GROUPS[each](lambda row: row["points"]) for each in columns}
+        return table.group_by(lambda row: row[by]).agg(name="grouped", **aggregates)
+
+    def _rollup(self, by):
+        slices = self._keyed(by).window(tumbling(f"{SLICE_MS}ms"), allowed_lateness="1h").count(name="slices")
+        windows = slices.map(lambda each: each.value).window(tumbling(f"{EVERY_MS}ms"), allowed_lateness="1h")
+        return windows.agg(name="rollup", slices=count(), orders=total(), fewest=least())
 
     def _totals(self, by, columns):
         return self._keyed(by).agg(name="totals", **_aggregates(columns))

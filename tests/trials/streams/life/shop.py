@@ -49,6 +49,12 @@ class Shop:
         )
         self.order_everywhere()
 
+    def send_snapshot(self):
+        """Send the present rows of both tables again, as a second copy of a database does."""
+        for topic in ("regions", "customers"):
+            rows = {each.key.decode(): each.value for each in self._cluster.records(f"{self._name}-{topic}")}
+            self._send(topic, [(key, json.loads(row), self.time_ms) for key, row in rows.items() if row])
+
     def order_everywhere(self):
         """Bring every partition to the present time, and return the orders' ids."""
         first = self.next_id

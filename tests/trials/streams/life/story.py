@@ -18,7 +18,16 @@ from tests.trials.streams.life.judge import Judge
 from tests.trials.streams.life.program import AGGREGATES, CHOICES, MODELS, Program, Service, ServiceError
 from tests.trials.streams.life.shop import Shop
 
-EVENTS = ("change", "change_and_roll_back", "fail_to_deploy", "reprocess", "pause", "slow_down", "be_flaky")
+EVENTS = (
+    "change",
+    "change_and_roll_back",
+    "fail_to_deploy",
+    "reprocess",
+    "pause",
+    "slow_down",
+    "be_flaky",
+    "copy_again",
+)
 PATIENCE_S = 60
 PAUSE_MS = 600_000
 """More than the clock can add to event time during a pause."""
@@ -112,6 +121,15 @@ class Story:
         self._shop.time_ms += PAUSE_MS
         self._end_chapter(backlog)
 
+    def copy_again(self):
+        """A second snapshot of the tables changes no group."""
+        self._version = {"grouped": program.random_feature("grouped", self._rng)} | self._version
+        self._chapter()
+        self._shop.send_snapshot()
+        assert self._run(Service())
+        assert not self._shop.new_results("grouped")
+        self._end_chapter()
+
     def slow_down(self):
         """Two instances share the work."""
         self._shop.trade()
@@ -162,7 +180,7 @@ class Story:
     def _run(self, service):
         """Process the input, and return False if the service has stopped the application."""
         self.diary.append(f"  run {self._version} {service if service.places else ''}")
-        options = {"finish": False} if "windows" in self._version else {}
+        options = {"finish": False} if self._version.keys() & {"windows", "rollup"} else {}
         try:
             self._app(service).run(self._bootstrap, until="end", **options)
         except ProcessingError as error:

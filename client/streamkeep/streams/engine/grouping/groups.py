@@ -33,8 +33,8 @@ class Group(Struct, array_like=True, tag=0):
     """By the names of their aggregates, and then of their types."""
     time: int = 0
     """The timestamp of the latest result. It never decreases, so that result is also the newest by time."""
-    failed: bool = False
-    """Whether the group has no result, because its values cannot be combined."""
+    emitted: bytes | None = None
+    """The JSON of the latest result. None while the group's values cannot be combined."""
 
 
 _decode_group = msgspec.msgpack.Decoder(Group).decode
@@ -59,12 +59,18 @@ class Grouping:
         self.aggregates = {column: REVERSIBLE[each.kind](each) for column, each in aggregates.items()}
         self.kinds = {column: aggregates[column].kind for column in sorted(aggregates)}
         self.traits = (aggregates_trait(self.kinds),)
+        self.fields = {f"value_{index}": column for index, column in enumerate(self.kinds)}
+        """The aggregates' names, which need not be identifiers, by their attributes in `values_type`."""
+        attributes = [(each, Any, None) for each in self.fields]
+        self.values_type = msgspec.defstruct("Values", attributes, rename=self.fields, gc=False)
+        """The values of a contribution. One from before an aggregate was added has None for it."""
         self.definition = (by, *((it, aggregates[it].of, aggregates[it].input_type) for it in self.kinds))
         """The functions and types on which a row's contribution depends."""
 
     def result(self, group: Group) -> dict[str, Any] | None:
-        if group.failed or not group.rows:
-            return None
+        return None if group.emitted is None else self.compute(group)
+
+    def compute(self, group: Group) -> dict[str, Any]:
         return {name: each.result(group.tallies.get(name, {})) for name, each in self.aggregates.items()}
 
     def stored_result(self, data: bytes) -> dict[str, Any] | None:

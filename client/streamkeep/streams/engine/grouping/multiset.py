@@ -110,13 +110,13 @@ def _update_leaf(
 ) -> None:
     at = 0
     for value in changed:
-        at = bisect_left(values, value, at)
-        if at < len(values) and values[at] == value:
-            counts[at] += changes[value]
-        else:
+        at, count = bisect_left(values, value, at), changes[value]
+        if at == len(values) or values[at] != value:
             values.insert(at, value)
-            counts.insert(at, changes[value])
-        if counts[at] < 0:
-            raise MissingValueError(value)
-        if not counts[at]:
+            counts.insert(at, count)
+        elif count := count + counts[at]:
+            counts[at] = count
+        else:
             del values[at], counts[at]
+        if count < 0:
+            raise MissingValueError(value)

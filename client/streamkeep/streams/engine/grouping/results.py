@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
+from operator import attrgetter
+from types import GenericAlias
 from typing import Any
 
 import msgspec
@@ -21,8 +23,6 @@ from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import StateError
 
-_decode_contributions = msgspec.json.Decoder(list[dict[str, Any]]).decode
-
 
 class GroupResults(StatefulOperator):
     """Stores each group under its key, and the pages of its multisets under reserved keys. It emits a result
@@ -32,13 +32,16 @@ class GroupResults(StatefulOperator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(Group | Page))
         self._grouping: Grouping = step.config
+        self._decoder: msgspec.json.Decoder[list[Any]] = msgspec.json.Decoder(
+            GenericAlias(list, self._grouping.values_type)
+        )
 
     def receive(self, batch: Columns, _side: int) -> None:
         check_equal_keys_have_equal_bytes(self.step, self.context, batch.keys)
         updates = []
         for key, indexes in group_indexes(batch.keys).items():
             group = self.store.get(key) or Group()
-            before, columns = self._grouping.result(group), len(group.tallies)
+            before = group.emitted
             try:
                 self._apply(key, group, picker(indexes)(batch.values))
             except MissingValueError as error:
@@ -46,33 +49,27 @@ class GroupResults(StatefulOperator):
                     f"must remove a row that group {key!r} does not have, so records of its repartition "
                     "topic were skipped or read twice"
                 ) from error
-            result = self._result(key, group)
+            result = self._result(key, group) if group.rows else None
+            group.emitted = None if result is None else msgspec.json.encode(result)
             self.store.put(key, group if group.rows else None)
-            has_new_aggregate = result is not None and len(group.tallies) > columns
-            # Equal results can be written differently, as the decimals 1.5 and 1.50 are.
-            if result != before or repr(result) != repr(before) or has_new_aggregate:
+            if group.emitted != before:
                 updates.append((self._decode_key(key), result, group.time))
         self.emit(columns_of(updates))
 
     def _apply(self, key: bytes, group: Group, changes: Sequence[GroupChange]) -> None:
-        added = _contributions(each.added for each in changes)
-        removed = _contributions(each.removed for each in changes)
+        added = self._contributions(each.added for each in changes)
+        removed = self._contributions(each.removed for each in changes)
         group.rows += len(added) - len(removed)
         group.time = max(group.time, *(each.time for each in changes))
         if group.rows < 0:
             raise MissingValueError(key)
-        for name, aggregate in self._grouping.aggregates.items():
+        for field, name in self._grouping.fields.items():
+            aggregate, value_of = self._grouping.aggregates[name], attrgetter(field)
             tallies = group.tallies.setdefault(name, {})
-            entering, leaving = (
-                by_type([it.get(name) for it in added]),
-                by_type([it.get(name) for it in removed]),
-            )
+            entering, leaving = by_type(list(map(value_of, added))), by_type(list(map(value_of, removed)))
             for kind in entering | leaving:
-                tally, new, old = (
-                    tallies.pop(kind, None) or Tally(),
-                    entering.get(kind, ()),
-                    leaving.get(kind, ()),
-                )
+                tally = tallies.pop(kind, None) or Tally()
+                new, old = entering.get(kind, ()), leaving.get(kind, ())
                 tally.count += len(new) - len(old)
                 if tally.count < 0:
                     raise MissingValueError(key)
@@ -80,16 +77,17 @@ class GroupResults(StatefulOperator):
                 if tally.count:
                     tallies[kind] = tally
 
+    def _contributions(self, parts: Iterable[bytearray]) -> list[Any]:
+        return self._decoder.decode(b"[%b]" % b"".join(parts)[:-1])
+
     def _multiset(self, key: bytes, aggregate: str, kind: str, tree: Tree) -> Multiset:
         return Multiset(tree, kind, self.store, RESERVED + msgspec.msgpack.encode((key, aggregate, kind)))
 
     def _result(self, key: bytes, group: Group) -> dict[str, Any] | None:
-        group.failed = False
         try:
-            return self._grouping.result(group)
+            return self._grouping.compute(group)
         except (TypeError, OverflowError) as error:
             self.fail(Columns([self._decode_key(key)], [None], [group.time]), 0, error)
-            group.failed = True
             return None
 
     def _decode_key(self, key: bytes) -> Any:
@@ -104,7 +102,3 @@ class GroupResults(StatefulOperator):
             advice="Compute the groups again from their table: streamctl streams reset "
             f"{self.context.environment.options.name} --step {self.step.name}",
         )
-
-
-def _contributions(parts: Iterable[bytearray]) -> list[dict[str, Any]]:
-    return _decode_contributions(b"[%b]" % b"".join(parts)[:-1])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import repeat
 from math import isfinite
 from typing import Any
 
@@ -61,10 +60,11 @@ class GroupRows(StatefulOperator):
         keys, key_errors = self._group_keys([group for group in groups if group is not None])
         values, value_errors = self._values(picker(grouped)(rows))
         errors |= {grouped[index]: error for index, error in (value_errors | key_errors).items()}
+        joint = b"," + _SEPARATOR
         found: list[bytes | None] = [None] * len(rows)
         for index, data, key in zip(grouped, values, keys, strict=True):
             if index not in errors:
-                found[index] = data + b"," + _SEPARATOR + key
+                found[index] = data + joint + key
         return found, errors
 
     def replace(
@@ -121,13 +121,12 @@ class GroupRows(StatefulOperator):
         return keys, unreadable_keys(codec, keys) | _oversized(keys, "group's key") | errors
 
     def _values(self, rows: Sequence[Any]) -> tuple[list[bytes], Errors]:
-        names, columns, errors = list(self._grouping.kinds), [], Errors()
-        for name in names:
+        columns, errors = [], Errors()
+        for name in self._grouping.kinds:
             column, failures = _column(self._grouping.aggregates[name], rows)
             columns.append(column)
             errors |= failures
-        objects = list(map(dict, map(zip, repeat(names), zip(*columns, strict=True))))
-        values, failures = map_column(_encode, objects)
+        values, failures = map_column(_encode, list(map(self._grouping.values_type, *columns)))
         return values, _oversized(values, "aggregated values") | failures | errors
 
 
