@@ -265,15 +265,15 @@ class Generator:
     def _join_tables(self, _flow):
         kind, on = self._rng.choice(["join", "left_join"]), self._rng.random() < 0.6
         left, right = self._table(), self._table()
-        if (
-            self._like_kafka and not on and self._roots(left) & self._roots(right)
-        ):  # joining a table with itself
+        # joining a table with itself; Kafka Streams also keeps stale rows when it joins one with its groups
+        can_go_stale = not on or any(each["op"] == "group_by" for each in self.case.nodes)
+        if self._like_kafka and can_go_stale and self._roots(left) & self._roots(right):
             right = self._read("table", "table")
         self._tables.append(self._add("join", left, right, kind=kind, on=on))
 
     def _roots(self, table):
         node = self.case.nodes[table]
-        is_derived = node["op"] in ("filter", "map", "join")
+        is_derived = node["op"] in ("filter", "map", "join", "group_by")
         return set().union(*map(self._roots, node["inputs"])) if is_derived else {table}
 
     def _join_streams(self, flow):
