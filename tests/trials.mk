@@ -1,5 +1,5 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
-.PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs autoscaling exactly-once flights streams-flights streams-soak \
+.PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network
@@ -72,6 +72,9 @@ queues: setup ## Work queues while workers, hosts and leaders are killed (SCALE,
 # ONLY=released runs the workers on the last release's SDK.
 queue-rate: setup ## A queue's rate and pauses, as an HTTP server sees them while hosts are killed (ONLY)
 	$(BIN)/python -m tests.trials.queue_rate $(ONLY)
+
+periodic-jobs: setup ## A tick every second, through kills of workers and brokers and a switchover (DURATION)
+	$(BIN)/python -m tests.trials.periodic_jobs $(or $(DURATION),300)
 
 later-jobs: setup ## Jobs with due times, through kills of workers and hosts, a switchover and a restore (JOBS, DURATION)
 	$(BIN)/python -m tests.trials.later_jobs $(or $(JOBS),1000000) $(or $(DURATION),300)

@@ -11,5 +11,6 @@ if find_spec("django") is None or find_spec("django.tasks") is None:
     )
 
 from streamkeep_django.backend import TaskBackend
+from streamkeep_django.schedules import current_tick
 
-__all__ = ["TaskBackend"]
+__all__ = ["TaskBackend", "current_tick"]

@@ -19,8 +19,9 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from streamkeep._topics.task_calls import Call
-from streamkeep.blocking import Producer, QueueConsumer
+from streamkeep.blocking import Producer, QueueConsumer, Schedule
 from streamkeep.security import Credentials, Tls
+from streamkeep_django.schedules import declared_schedules
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
@@ -41,6 +42,7 @@ class Options:
     credentials: Credentials | None = None
     producer: Mapping[str, Any] = field(default_factory=dict)
     worker: Mapping[str, Any] = field(default_factory=dict)
+    schedules: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
 
 
 class TaskBackend(BaseTaskBackend):
@@ -113,6 +115,10 @@ class TaskBackend(BaseTaskBackend):
             worker_ids=[],
         )
 
+    def schedules(self, queue_name: str = "default") -> dict[str, Schedule]:
+        """Return the periodic tasks of one queue name, by name. Raises ImproperlyConfigured."""
+        return declared_schedules(self.alias, self._options.schedules, queue_name)
+
     def consumer(self, queue_name: str) -> QueueConsumer:
         """Return a new worker of the queue."""
         options, name = self._options, self.topic(queue_name)
@@ -121,7 +127,8 @@ class TaskBackend(BaseTaskBackend):
             from streamkeep_django.results.recording import DeadLetterRecorder
 
             arguments["interceptors"] = [*options.worker.get("interceptors", ()), DeadLetterRecorder()]
-        return QueueConsumer(options.bootstrap, name, queue=name, **arguments)
+        schedules = list(self.schedules(queue_name).values())
+        return QueueConsumer(options.bootstrap, name, queue=name, schedules=schedules, **arguments)
 
     def _send(self, task: Task, value: bytes) -> None:
         self._producer().send_and_wait(self.topic(task.queue_name), value, due=_aware(task.run_after))

@@ -32,6 +32,7 @@ from streamkeep.blocking import Job, Postpone, Reject, Retry
 from streamkeep.queues.results import find_unrun
 from streamkeep_common.client_log import get_logger
 from streamkeep_django.backend import TaskBackend, stores_results
+from streamkeep_django.schedules import with_tick_of
 from streamkeep_django.signals import announce
 
 POLL_S = 0.05
@@ -41,12 +42,15 @@ _logger = get_logger("streamkeep.django")
 
 
 def load_modules() -> None:
-    """Import each application's `tasks` module, and the URLconf."""
+    """Import each application's `tasks` module, the URLconf, and the tasks that schedules name."""
     if not apps.ready:  # A child process starts without Django.
         django.setup()
     autodiscover_modules("tasks")
     if urlconf := getattr(settings, "ROOT_URLCONF", None):
         import_module(urlconf)
+    for alias, backend in settings.TASKS.items():
+        if "schedules" in backend.get("OPTIONS", {}) and isinstance(task_backends[alias], TaskBackend):
+            task_backends[alias].schedules()  # It checks, and so imports, those of all queue names.
 
 
 def load_tasks() -> dict[str, Task]:
@@ -106,7 +110,8 @@ class TaskHandler:
         context = [TaskContext(task_result=result)] if task.takes_context else []
         task_started.send(sender, task_result=result)
         try:
-            value = _cancellable(task, job).call(*context, *result.args, **result.kwargs)
+            with with_tick_of(job):
+                value = _cancellable(task, job).call(*context, *result.args, **result.kwargs)
         except BaseException as error:
             announce(task_finished, sender, _failed(result, error))
             raise

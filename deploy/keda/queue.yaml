@@ -37,9 +37,11 @@ spec:
       # `max` counts the queue once while two brokers report it, and the minute bridges a failover.
       # `or` gives 1 while jobs flow that are too short for a scrape to see, and `and` keeps that 1
       # from standing in for a count that is missing. Each [1m] must span four scrapes.
+      # billing.schedules exists only with periodic jobs, and has an active job while a tick is due.
       query: |
         max(
           max_over_time(streamkeep_queue_active_jobs{namespace="streamkeep", queue="billing"}[1m])
+          or sgn(max_over_time(streamkeep_queue_active_jobs{namespace="streamkeep", queue="billing.schedules"}[1m]))
           or sgn(rate(streamkeep_queue_outcomes_total{namespace="streamkeep", queue="billing", outcome!~"expired|superseded"}[1m])) > 0
         )
         and on () last_over_time(streamkeep_queue_active_jobs{namespace="streamkeep", queue="billing"}[1m])

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.share_groups import DEAD_LETTER_TOPIC
-from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_common.topics import SCHEDULES_SUFFIX, SCHEMAS_TOPIC
 from streamkeep_proto.v1.restore_points_pb2 import GroupConfigs, GroupPoint
 
 if TYPE_CHECKING:
@@ -31,13 +31,19 @@ SHARE_LETTERS_APART: Final = Kind(
     "the share groups {groups} move without their dead-letter topics {topics}: those letters stay behind, "
     "and rejected records wait until such a topic can be written",
 )
+SCHEDULES_APART: Final = Kind(
+    "schedules-apart",
+    Severity.WARNING,
+    "the schedules in {topics} do not move with their queues {groups}, so ticks of their periodic jobs may "
+    "be skipped or enqueued again; select those topics together",
+)
 APPLICATION_DIVIDED: Final = Kind(
     "application-divided",
     Severity.WARNING,
     "only a part of the Streams application {group} is included, without {topics}: it may repeat or lack "
     "results, and if its offsets and its state no longer belong together, it stops and says how to go on",
 )
-KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, SHARE_LETTERS_APART, APPLICATION_DIVIDED)
+KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, SHARE_LETTERS_APART, SCHEDULES_APART, APPLICATION_DIVIDED)
 
 
 class Selection(NamedTuple):
@@ -56,8 +62,8 @@ class Selection(NamedTuple):
 def missing_companions(
     selection: Selection, groups: Iterable[GroupPoint], configs: Iterable[GroupConfigs] = ()
 ) -> Iterator[Finding]:
-    """Yield a warning wherever the selection parts records from their schemas, a queue from its dead letters,
-    or an application from one of its topics. `groups` and `configs` are those of a restore point.
+    """Yield a warning wherever the selection parts records from their schemas, a queue from its dead letters
+    or schedules, or an application from one of its topics. `groups` and `configs` are a restore point's.
     """
     topics, others = selection.topics, selection.others
     if (topics or selection.renamed) and SCHEMAS_TOPIC in others:
@@ -72,6 +78,8 @@ def missing_companions(
         has_letters = group.queue_state.dead_letters_id or letters in topics or letters in others
         if has_letters and moves != (letters in topics):
             yield DEAD_LETTERS_APART(topic=letters, group=group.group)
+        if letters and (schedules := group.group + SCHEDULES_SUFFIX) in (others if moves else topics):
+            yield SCHEDULES_APART(topic=schedules, group=group.group)
     for name, letters in sorted({(it.group, it.values.get(DEAD_LETTER_TOPIC, "")) for it in configs}):
         if letters and shares.get(name) and letters not in topics:
             yield SHARE_LETTERS_APART(topic=letters, group=name)

@@ -12,6 +12,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.schedules.store import CONFLICTS, TimetableStore
 from streamkeep.schedules.ticks import time_of
 from streamkeep_common.errors import (
+    AuthorizationFailedError,
     GroupNotEmptyError,
     InvalidRequestError,
     UnknownGroupError,
@@ -72,5 +73,5 @@ async def delete_schedule(client: Client, queue: str, name: str) -> None:
             await client.clock.sleep(client.rng.random())
     if not table.schedules:
         # No worker may ever take the remaining timers, which would count as overdue jobs.
-        with suppress(GroupNotEmptyError, UnknownGroupError):
+        with suppress(AuthorizationFailedError, GroupNotEmptyError, UnknownGroupError):
             await ClusterAdmin(client).delete_queue(store.name)

@@ -1,5 +1,6 @@
 """The backend for `django.tasks`, beside Django's own immediate backend. `make test-django` runs these."""
 
+import asyncio
 import json
 import os
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 from streamkeep import blocking
 from streamkeep.testing import Cluster
 from tests.support.documents import ROOT, TIMEOUT_S, blocks
+from tests.support.schedules import backdate
 from tests.support.web_services import service_of
 
 pytest.importorskip("django.tasks", reason="Django 6 needs Python 3.12; `make test-django` installs one")
@@ -280,3 +282,31 @@ def test_a_worker_that_runs_until_it_is_idle_leaves_later_tasks(project):
     project.run(f"{later}.enqueue('later'); echo.enqueue('now')")
     project.manage("streamkeep_worker", "--until-idle")
     assert [each[4] for each in project.take_events("task_finished")] == [["now"]]
+
+
+DIGEST = {"task": "task_project.periodic.digest", "args": [1], "kwargs": {"a": 2}, "cron": "0 3 29 2 *"}
+
+
+@pytest.mark.parametrize("flag", ["--concurrency=1", "--processes=1"])
+def test_a_schedule_in_the_settings_is_stored_and_its_tasks_have_their_own_ids_and_ticks(project, flag):
+    project.settings["OPTIONS"]["schedules"] = {"digest": DIGEST}
+    project.work("--queue=mail")
+    with blocking.Admin(project.cluster.bootstrap) as admin:
+        (stored,) = admin.list_schedules(queue := f"{project.prefix}mail")
+    assert (stored.time_zone, stored.next_tick.hour, stored.last_tick) == ("Asia/Tokyo", 18, None)
+    due = asyncio.run(backdate(project.cluster.bootstrap, queue, "digest"))
+    project.run("from task_project.periodic import digest; digest.enqueue(1, a=2)")
+    project.work("--queue=mail", flag)
+    plain, scheduled = project.take_events("digest")
+    assert (plain[2:], scheduled[2:]) == ([[1], {"a": 2}, None], [[1], {"a": 2}, due.timestamp()])
+    assert len(scheduled[1]) == len(plain[1])
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [({"task": "task_project.tasks.note"}, "is not a task"), ({"schedule": 5}, "'schedule' is not one of")],
+)
+def test_an_invalid_schedule_stops_the_worker_and_names_the_setting(project, change, message):
+    project.settings["OPTIONS"]["schedules"] = {"digest": DIGEST | change}
+    output = project.work(status=1)
+    assert "['schedules']['digest'] is invalid" in output and message in output

@@ -125,6 +125,17 @@ def test_jobs_that_no_scrape_sees_keep_one_worker_and_old_or_expired_ones_none(t
     check(tmp_path, scenarios, "15s")
 
 
+def test_a_due_tick_starts_one_worker(tmp_path):
+    jobs = SERIES["queue"].format(labels(1))
+    timers = jobs.replace("billing", "billing.schedules")
+    scenarios = [
+        gives("queue", {jobs: "0x6", timers: "0 3 0x4"}, [0, 1, 1, 1, 1, 0, 0]),
+        gives("queue", {jobs: "9 9", timers: "0 1"}, [9, 9]),
+        gives("queue", {timers: "0 0"}, [None, None]),
+    ]
+    check(tmp_path, scenarios, "15s")
+
+
 def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_have_just_become_due(tmp_path):
     none, one = f"0x{MINUTES}", f"1x{MINUTES}"
 
