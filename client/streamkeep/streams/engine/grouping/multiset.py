@@ -7,7 +7,8 @@ part of the group's state. A page is deleted when it is empty, and is never merg
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -16,27 +17,35 @@ from msgspec import Struct
 
 from streamkeep.streams.engine.grouping.values import list_decoder
 from streamkeep.streams.engine.state.store import Store
+from streamkeep_common.limits import KIB
 
 PAGE_ENTRIES = 128
+_BUFFER_BYTES = 4 * KIB
+_BUFFER_BYTES_PER_VALUE = 16
+"""It keeps the state of a small group small."""
+_EMPTY = b"[]"
 
 
 class MissingValueError(LookupError):
     """Raised for the removal of something that was never added."""
 
 
-class Page(Struct, array_like=True, tag=1):
-    values: bytes = b"[]"
+class Page(Struct, array_like=True, tag=1, gc=False):
+    values: bytes = _EMPTY
     """A sorted JSON array. An inner page has the least value below each of its children."""
     numbers: list[int] = []
     """How often each value occurs or, in an inner page, the number of each child."""
     is_leaf: bool = True
 
 
-class Tree(Struct, array_like=True):
+class Tree(Struct, array_like=True, gc=False):
     root: Page = msgspec.field(default_factory=Page)
     distinct: int = 0
     last_page: int = 0
     """The number of the newest page."""
+    added: bytes = _EMPTY
+    removed: bytes = _EMPTY
+    """The buffer: JSON arrays of the changes that the pages do not have yet."""
 
 
 _Entries = tuple[list[Any], list[int]]
@@ -47,30 +56,45 @@ class Multiset:
 
     def __init__(self, tree: Tree, type_name: str, store: Store, prefix: bytes) -> None:
         self._tree = tree
-        self._decode = list_decoder(type_name).decode
+        self.decode = list_decoder(type_name).decode
         self._store = store
         self._prefix = prefix
 
-    def update(self, changes: Mapping[Any, int]) -> None:
-        """Add each value as often as `changes` says, or remove it for a negative number."""
+    def update(self, added: Sequence[Any], removed: Sequence[Any]) -> None:
+        """Add and remove values. They wait in a buffer, so that a page is rewritten for many at a time."""
+        tree = self._tree
+        tree.added, tree.removed = _appended(tree.added, added), _appended(tree.removed, removed)
+        if len(tree.added) + len(tree.removed) > min(_BUFFER_BYTES, _BUFFER_BYTES_PER_VALUE * tree.distinct):
+            self.flush()
+
+    def flush(self) -> None:
+        """Move the buffer into the pages, and bring `distinct` up to date."""
+        changes = dict(Counter(self.decode(self._tree.added)))
+        for value in self.decode(self._tree.removed):
+            changes[value] = changes.get(value, 0) - 1
+        self._tree.added = self._tree.removed = _EMPTY
         is_leaf = self._tree.root.is_leaf
         values, numbers = self._updated(self._tree.root, sorted(filter(changes.get, changes)), changes)
         while len(values) > PAGE_ENTRIES:
             (values, numbers), is_leaf = self._write(values, numbers, None, is_leaf=is_leaf), False
         self._tree.root = Page(msgspec.json.encode(values), numbers, is_leaf or not values)
 
-    def least(self) -> Any:
-        return self._decode(self._tree.root.values)[0]
+    def first(self) -> list[Any]:
+        """Return a list with the least value, if there is any."""
+        self.flush()
+        return self.decode(self._tree.root.values)[:1]
 
-    def most(self) -> Any:
+    def last(self) -> list[Any]:
+        """Return a list with the greatest value, if there is any."""
+        self.flush()
         page = self._tree.root
         while not page.is_leaf:
             page = self._store.get(self._key(page.numbers[-1]))
-        return self._decode(page.values)[-1]
+        return self.decode(page.values)[-1:]
 
     def _updated(self, page: Page, changed: list[Any], changes: Mapping[Any, int]) -> _Entries:
         """Return a page's entries after the changes of the sorted values `changed`."""
-        values, numbers = self._decode(page.values), page.numbers.copy()
+        values, numbers = self.decode(page.values), page.numbers.copy()
         if page.is_leaf:
             _update_leaf(values, numbers, changed, changes)
             self._tree.distinct += len(numbers) - len(page.numbers)
@@ -103,6 +127,13 @@ class Multiset:
 
     def _key(self, page: int) -> bytes:
         return self._prefix + page.to_bytes(8)
+
+
+def _appended(array: bytes, values: Sequence[Any]) -> bytes:
+    if not values:
+        return array
+    more = msgspec.json.encode(values)
+    return more if array == _EMPTY else array[:-1] + b"," + more[1:]
 
 
 def _update_leaf(

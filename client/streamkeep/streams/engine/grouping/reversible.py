@@ -4,7 +4,6 @@ present rows, because sums are exact until a result is rounded.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
@@ -28,13 +27,13 @@ _ROUNDING = Context(prec=60)
 _ZERO = Decimal(0)
 
 
-class Tally(Struct, array_like=True):
+class Tally(Struct, array_like=True, gc=False):
     """What one aggregate of one group knows about its values of one type."""
 
     count: int = 0
     total: Decimal = _ZERO
     tree: Tree | None = None
-    extreme: bytes = b""
+    extreme: bytes = b"[]"
     """A JSON array with the least or the greatest value, so that a query needs no page of the tree."""
 
 
@@ -101,6 +100,7 @@ class Extreme(Count):
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         super().__init__(aggregate)
+        self._choose = min if self.kind == "least" else max
         declared = aggregate.input_type
         self._accepted = _NUMBERS if declared in _NUMBERS else declared if type(declared) is type else object
         self.ready_types = frozenset({NoneType, *(it for it in (int, str) if issubclass(it, self._accepted))})
@@ -115,14 +115,19 @@ class Extreme(Count):
         return tagged(known)
 
     def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], open_tree: OpenTree) -> None:
-        values = _updated_multiset(tally, added, removed, open_tree)
-        if tally.count:
-            tally.extreme = msgspec.json.encode([values.least() if self.kind == "least" else values.most()])
+        tally.tree = tally.tree or Tree()
+        values = open_tree(tally.tree)
+        extreme = self._choose([*values.decode(tally.extreme), *added])
+        values.update(added, removed)
+        if extreme in removed:
+            tally.extreme = msgspec.json.encode(values.first() if self.kind == "least" else values.last())
+        else:
+            tally.extreme = msgspec.json.encode([extreme])
 
     def result(self, tallies: Tallies) -> Any:
         extremes = [list_decoder(name).decode(tallies[name].extreme)[0] for name in sorted(tallies)]
         try:
-            return (min if self.kind == "least" else max)(extremes, default=None)
+            return self._choose(extremes, default=None)
         except TypeError:
             raise TypeError(
                 f"{self.kind}() cannot compare the group's values {extremes!r:.200}; pass their type as "
@@ -134,7 +139,10 @@ class Distinct(Count):
     ready_types = frozenset({NoneType})
 
     def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], open_tree: OpenTree) -> None:
-        _updated_multiset(tally, added, removed, open_tree)
+        tally.tree = tally.tree or Tree()
+        values = open_tree(tally.tree)
+        values.update(added, removed)
+        values.flush()
 
     def result(self, tallies: Tallies) -> int:
         return sum(each.tree.distinct for each in tallies.values() if each.tree)
@@ -151,17 +159,6 @@ REVERSIBLE = {
     "least": Extreme,
     "most": Extreme,
 }
-
-
-def _updated_multiset(
-    tally: Tally, added: Sequence[Any], removed: Sequence[Any], open_tree: OpenTree
-) -> Multiset:
-    changes = Counter(added)
-    changes.subtract(removed)
-    tally.tree = tally.tree or Tree()
-    values = open_tree(tally.tree)
-    values.update(changes)
-    return values
 
 
 def _sum_of(tallies: Tallies) -> Decimal:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import isfinite
 from typing import Any
 
@@ -33,7 +34,9 @@ class GroupRows(StatefulOperator):
     """Stores each row's contribution, and emits one `GroupChange` for each changed group at a commit."""
 
     def __init__(self, step: Step, context: Context) -> None:
-        super().__init__(step, context, codec_of(bytes))
+        super().__init__(
+            step, context, replace(codec_of(bytes), encode_state=bytes.__bytes__, decode=bytes.__bytes__)
+        )
         self._grouping: Grouping = step.config
         self._changes: dict[bytes, GroupChange] = {}
 
@@ -142,6 +145,8 @@ def _column(aggregate: Count, rows: Sequence[Any]) -> tuple[Sequence[Any], Error
 
 
 def _oversized(column: Sequence[bytes | None], what: str) -> Errors:
+    if max(map(len, filter(None, column)), default=0) <= MAX_CONTRIBUTION_BYTES:
+        return {}
     return {
         index: ValueError(
             f"the row's {what} would take {len(data)} bytes; the limit is {MAX_CONTRIBUTION_BYTES}"
