@@ -46,3 +46,9 @@ def test_a_clock_that_is_set_back_prolongs_neither_the_rate_nor_a_pause():
 def test_an_ambiguous_or_impossible_rate_is_refused(text):
     with pytest.raises(ValueError, match="such as '10/s'"):
         parse_rate(text)
+
+
+def test_the_quiet_time_after_the_last_pause_does_not_count_as_pausing():
+    pace = Pace(QueueState())
+    pace.pause(QueuePause(duration_ms=5_000), 1_000)
+    assert pace.describe(0, 302_000).pausing_ms == 5_000

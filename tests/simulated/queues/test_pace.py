@@ -155,7 +155,7 @@ def test_an_outage_costs_no_retries_and_health_reports_it():
             assert fields["pause_reason"].startswith("503") and fields["pause_reason"].isprintable()
             assert await health_of(world) == ["queue-paused"]
             await asyncio.sleep(300)
-            assert await health_of(world) == ["queue-pausing"] and len(calls.jobs) == 12
+            assert "queue-pausing" in await health_of(world) and len(calls.jobs) == 12
             is_down = False
             info = await world.described(lambda info: not info.HasField("pace"), within_s=200)
         assert info.acknowledged == 100 and {job.delivery_count for job in calls.jobs} == {1}

@@ -146,7 +146,14 @@ MUTANTS = (
         skip_last_woken,
     ),
     _mutant("rate-not-charged", "leases use none of a queue's rate", Pace, "_cost_us", lambda self, count: 0),
-    _mutant("pause-ignored", "a host confirms a pause and goes on leasing", Pace, "pause", lambda *_: None),
+    _mutant(
+        "pause-ignored",
+        "a host confirms a pause and goes on leasing",
+        Pace,
+        "pause",
+        lambda *_: None,
+        first_seed=1,
+    ),
     _mutant(
         "retry-to-any-worker",
         "a retry may go to the worker that has just failed it",

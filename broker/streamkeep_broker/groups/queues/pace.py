@@ -145,7 +145,7 @@ class Pace:
         return QueuePaceInfo(
             rate=pace.rate if pace.rate.jobs else None,
             paused_for_ms=max(0, pace.paused_until_ms - now_ms),
-            pausing_ms=max(1, now_ms - pace.pausing_since_ms) if is_pausing else 0,
+            pausing_ms=max(1, min(now_ms, pace.paused_until_ms) - pace.pausing_since_ms) if is_pausing else 0,
             pause_reason=pace.pause_reason if is_pausing else "",
             held_back=ready if is_pausing or now_ms < self._limiting_until_ms else 0,
         )
