@@ -65,6 +65,10 @@ SECTIONS = {
             "streamctl.commands.queue.command:queue",
             "Manage work queues and their dead letters; run a command for each job.",
         ),
+        "schedule": LazyCommand(
+            "streamctl.commands.schedule:schedule",
+            "Show and delete the periodic jobs that workers have declared.",
+        ),
         "transaction": LazyCommand(
             "streamctl.commands.transaction.command:transaction",
             "Show transactions, find those that block consumers, and abort them.",

@@ -307,6 +307,15 @@ _QUEUE_JOB: Shape = {
     "member": "text?",
 }
 _QUEUE_SHAPES: Mapping[str, Shape] = {
+    "schedule list": [
+        {
+            **dict.fromkeys(("queue", "name", "missed"), "text"),
+            **dict.fromkeys(("cron", "time_zone"), "text?"),
+            **dict.fromkeys(("every_ms", "last_tick_ms"), "number?"),
+            **dict.fromkeys(("next_tick_ms", "late_ms"), "number"),
+        }
+    ],
+    "schedule delete": {"queue": "text", "name": "text"},
     "queue list": [_QUEUE],
     "queue describe": {
         **_QUEUE,

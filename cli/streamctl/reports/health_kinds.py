@@ -268,6 +268,15 @@ QUEUE_NEAR_LIMIT = _notice(
 QUEUE_LIMITED = _notice("queue-limited", category="queue", template="{reason}")
 QUEUE_PAUSED = _notice("queue-paused", category="queue", template="{reason}")
 QUEUE_PAUSING = _notice("queue-pausing", category="queue", template="{reason}")
+TICK_MISSED = _notice(
+    "tick-missed",
+    category="queue",
+    template="a tick of its schedule {schedule} was due {age} ago, but no worker has enqueued it; start a "
+    "worker that declares it and read its log, or remove it with `streamctl schedule delete`",
+)
+SCHEDULES_UNCHECKED = _notice(
+    "schedules-unchecked", category="queue", template="the schedules cannot be checked: {reason}"
+)
 
 # --- Streams applications ---
 

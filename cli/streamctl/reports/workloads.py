@@ -13,12 +13,13 @@ from streamctl.reports.mirrors import findings
 from streamctl.reports.problems import HealthKind, Problem
 from streamctl.reports.queue_pace import is_limited, is_prolonged, pace_text
 from streamctl.reports.queues import bucket_text, list_queues, overdue_text
+from streamctl.reports.schedules import missed_ticks
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.connect.control.topics import CONTROL_TOPIC
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
 from streamkeep.mirror.config import STATE_PREFIX
-from streamkeep_common.topics import application_names
+from streamkeep_common.topics import SCHEDULES_SUFFIX, application_names
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -50,12 +51,10 @@ async def workload_problems(
         checks["mirror"] = _mirrors(cluster)
     if held_back:
         checks["transaction"] = _transactions(cluster, held_back)
-    found = await asyncio.gather(
-        *(
-            _checked(cluster, kinds.WORKLOADS_UNCHECKED[each], checks[each], timeout_s)
-            for each in sorted(checks)
-        )
-    )
+    by_failure = [(kinds.WORKLOADS_UNCHECKED[each], checks[each]) for each in sorted(checks)]
+    if any(each.endswith(SCHEDULES_SUFFIX) for each in topics):
+        by_failure.append((kinds.SCHEDULES_UNCHECKED, missed_ticks(cluster, topics)))
+    found = await asyncio.gather(*(_checked(cluster, *each, timeout_s) for each in by_failure))
     return [problem for problems in found for problem in problems]
 
 

@@ -75,6 +75,8 @@ Global___Timetable: _TypeAlias = Timetable  # noqa: Y015
 
 @_typing.final
 class StoredSchedule(_message.Message):
+    """A declaration, and how far it has run."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TIMING_FIELD_NUMBER: _builtins.int
@@ -89,9 +91,13 @@ class StoredSchedule(_message.Message):
     next_tick_ms: _builtins.int
     """The first tick that has not been enqueued."""
     @_builtins.property
-    def timing(self) -> Global___ScheduleTiming: ...
+    def timing(self) -> Global___ScheduleTiming:
+        """When it ticks."""
+
     @_builtins.property
-    def job(self) -> Global___ScheduledJob: ...
+    def job(self) -> Global___ScheduledJob:
+        """What it enqueues."""
+
     def __init__(
         self,
         *,
@@ -150,7 +156,9 @@ class ScheduledJob(_message.Message):
     IS_FOR_EACH_TICK_FIELD_NUMBER: _builtins.int
     IS_TASK_CALL_FIELD_NUMBER: _builtins.int
     key: _builtins.bytes
+    """Absent for a record without a key."""
     value: _builtins.bytes
+    """Absent for a null value."""
     is_for_each_tick: _builtins.bool
     """Whether each missed tick gets a job, instead of one job for all."""
     is_task_call: _builtins.bool

@@ -157,6 +157,8 @@ ASKING = {
     "queue describe": "q",
     "queue discard": "q --yes",
     "queue list": "",
+    "schedule delete": "q s --yes",
+    "schedule list": "",
     "queue pause": "q",
     "queue redrive": "q",
     "queue resume": "q",

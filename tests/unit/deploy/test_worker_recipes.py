@@ -14,7 +14,7 @@ from tests.support.documents import TIMEOUT_S, blocks
 BLOCKS = blocks("docs/guides/from-celery.md")
 
 
-@pytest.mark.parametrize("name", ["nightly.yaml", "worker.yaml"])
+@pytest.mark.parametrize("name", ["worker.yaml"])
 def test_kubernetes_accepts_the_manifest(name):
     (text,) = (each.text for each in BLOCKS if each.title == name)
     assert kubernetes_validate.validate(yaml.safe_load(text), "1.34", strict=True)
@@ -27,4 +27,4 @@ def test_systemd_accepts_the_units(tmp_path):
             (tmp_path / each.title).write_text(re.sub(r"/opt/\S+/python", sys.executable, each.text))
     command = ["systemd-analyze", "verify", *tmp_path.iterdir()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    assert (len(command), done.returncode, "shop-" in done.stderr) == (5, 0, False), done.stderr
+    assert (len(command), done.returncode, "shop-" in done.stderr) == (3, 0, False), done.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 
 from streamctl.console.charts import Chart, history_chart
@@ -15,12 +16,14 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
 from streamctl.reports import queues as reports
+from streamctl.reports.schedules import readable_schedules, schedules_table, visible_topics
 from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamkeep import Record
-from streamkeep.errors import AuthorizationFailedError
+from streamkeep.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
+SCHEDULES_S = 3.0
 MAX_LETTERS = 100
 MAX_SHOWN_BYTES = 16 << 10
 """How much of a letter's key, value or traceback the queue's page shows. Its record's page has the rest."""
@@ -59,12 +62,23 @@ async def queue(visit: Visit) -> Values:
         "totals": visit.listing(totals, "totals"),
         "definition": visit.listing(definition, "definition"),
         "partitions": visit.listing(reports.partitions_table(view.info), "partitions"),
+        "schedules": visit.listing(await _schedules(visit, name), "schedules"),
         "workers": visit.listing(reports.workers_table(view.info), "workers"),
         "jobs": visit.listing(reports.jobs_table(view), "jobs"),
         "letters": visit.listing(_linked(visit, letters[:MAX_LETTERS]), "letters"),
         "later_letters": visit.here(start=letters[-1].offset) if len(letters) > MAX_LETTERS else "",
         "letter": letter,
     }
+
+
+async def _schedules(visit: Visit, name: str) -> Table:
+    found = []
+    try:
+        async with asyncio.timeout(SCHEDULES_S):
+            found = await readable_schedules(visit.cluster, [name], await visible_topics(visit.cluster))
+    except (StreamkeepError, TimeoutError) as error:
+        visit.notes.append(f"the schedules cannot be shown: {str(error) or 'reading them timed out'}")
+    return _split(schedules_table(found), "SCHEDULE")[1]
 
 
 def _split(table: Table, column: str) -> tuple[Table, Table]:

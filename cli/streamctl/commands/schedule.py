@@ -1,0 +1,85 @@
+"""The subcommands of `streamctl schedule`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from streamctl.completion import queues as complete_queue
+from streamctl.contexts.danger import confirm_change
+from streamctl.invocation import Invocation, cluster_options, list_options, pass_invocation, yes_option
+from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.output import emit, note
+from streamctl.watch import WatchedCommand, query_and_show, watch_option
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+
+
+@click.group(cls=NounGroup)
+def schedule() -> None:
+    """Show and delete the periodic jobs that workers have declared."""
+
+
+@schedule.command("list", cls=WatchedCommand)
+@click.argument("queue", required=False, shell_complete=complete_queue)
+@watch_option
+@list_options
+@pass_invocation
+def list_(invocation: Invocation, /, *, queue: str | None, watch_s: float | None) -> None:
+    """List the schedules of one queue or of all, with their last and next ticks in UTC.
+
+    A tick is `missed` once no worker has enqueued it for two minutes. The next worker still enqueues it.
+    """
+    from streamctl.reports import schedules as reports
+
+    async def query(cluster: Cluster) -> list[reports.ScheduleView]:
+        if queue is None:
+            queues, topics = await cluster.admin.list_queues(), await reports.visible_topics(cluster)
+            return await reports.readable_schedules(cluster, queues, topics)
+        if not (found := await reports.schedules_of(cluster, queue)):
+            await cluster.admin.describe_queue(queue)  # Raises if the name is wrong.
+        return found
+
+    def show(found: list[reports.ScheduleView]) -> None:
+        data = [reports.schedule_fields(each) for each in found]
+        emit(invocation, data, reports.schedules_table(found), names=[each.info.name for each in found])
+
+    query_and_show(invocation, watch_s, query, show)
+
+
+@schedule.command()
+@click.argument("queue", shell_complete=complete_queue)
+@click.argument("name", metavar="SCHEDULE")
+@yes_option
+@cluster_options
+@pass_invocation
+def delete(invocation: Invocation, /, *, queue: str, name: str, yes: bool) -> None:
+    """Stop a periodic job. Jobs that it has already enqueued still run.
+
+    Remove the schedule from the program first, because a worker that declares it creates it again at its
+    next start.
+
+    \b
+    streamctl schedule delete reports nightly
+    """
+    from streamctl.connection import ask
+    from streamkeep_common.topics import SCHEDULES_SUFFIX
+
+    async def run(cluster: Cluster) -> None:
+        await cluster.admin.delete_schedule(queue, name)
+        timers = queue + SCHEDULES_SUFFIX
+        if not await cluster.admin.list_schedules(queue) and timers in await cluster.admin.list_queues():
+            cluster.warn(
+                f"The queue {timers} remains, because it has workers or you may not delete it. Once no "
+                f"worker declares a schedule, run `streamctl queue delete {timers}`, or its timers will "
+                "count as overdue jobs."
+            )
+
+    confirm_change(invocation, f"Delete schedule {name} of queue {queue}?", yes=yes)
+    ask(invocation, run)
+    if invocation.is_data:
+        emit(invocation, {"queue": queue, "name": name})
+    else:
+        note(f"deleted schedule {name} of queue {queue}")
