@@ -34,7 +34,7 @@ ANY_BANNED = re.compile("|".join(BANNED | NEVER))
 
 # The edges, where the seams are made of the real thing.
 EDGES = (
-    "common/streamkeep_common/seams/buckets/opening.py",
+    "common/streamkeep_common/seams/buckets/files.py",
     "common/streamkeep_common/seams/real/",
     "common/streamkeep_common/seams/tcp/",
     "common/streamkeep_common/seams/tls/",
