@@ -18,7 +18,7 @@ from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl import Stream, Table, stored_in
 from streamkeep.streams.engine.inputs import Source
 from streamkeep.streams.engine.queries import Queries
-from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.step import Role, Step, version_text
 from streamkeep.streams.engine.tables import SourceTable
 from streamkeep.streams.memory_run import MemoryRun
 from streamkeep.streams.metrics import Metrics
@@ -132,11 +132,13 @@ class App:
         value: Format[V],
         time: Callable[[V], Instant] | None = None,
         everywhere: bool = False,
+        version: int | str | None = None,
     ) -> Table[K, V]:
         """Return a table of the latest value of each key of a topic.
 
         `everywhere=True` makes it a global table, like a GlobalKTable. Each process then loads the whole
-        table into memory at startup, and applies updates as they arrive, regardless of event time.
+        table into memory at startup, and applies updates as they arrive, regardless of event time. `version=`
+        declares a change in how the values are decoded, as described for `Table`.
         """
         source = replace(self._source(topic, key, value, time), is_table=True)
         if everywhere:
@@ -150,7 +152,14 @@ class App:
             return Table(self._graph, source, stored_in(topic, source.value.read), (topic,), everywhere=True)
         inputs = (self._graph.add(source),)
         step = self._graph.stateful(
-            Role.TABLE, "table", inputs, SourceTable, None, name="", value=source.value
+            Role.TABLE,
+            "table",
+            inputs,
+            SourceTable,
+            None,
+            name="",
+            value=source.value,
+            version=version_text(version),
         )
         return Table(self._graph, step, stored_in(step.topic, source.value.read), (step.topic,))
 

@@ -50,7 +50,7 @@ from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation, CountReducer, FoldReducer, Reducer
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.stateless import Record
-from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.step import Role, Step, version_text
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
 from streamkeep.streams.engine.windows.sessions import SessionWindows
@@ -439,7 +439,11 @@ class Stream(Generic[K, V]):
 
 class Table(Generic[K, V]):
     """A table with the latest value of each key, from `App.table` or from an aggregation. A value of None
-    deletes the key. The options `value=` and `name=` work as they do for `Stream`."""
+    deletes the key. The options `value=` and `name=` work as they do for `Stream`.
+
+    Joins compute their stored rows again when the code of their steps changes. Give a step another `version=`
+    to declare a change that is not in its code, such as one in a library or a file.
+    """
 
     def __init__(
         self, graph: Graph, step: Step, read: Reader, stores: tuple[str, ...], *, everywhere: bool = False
@@ -451,17 +455,24 @@ class Table(Generic[K, V]):
         """The topics of the stores that `_read` uses. The first has every key of the table."""
         self._everywhere = everywhere
 
-    def map(self, function: Callable[[V], W], *, value: Format[W] | None = None) -> Table[K, W]:
+    def map(
+        self, function: Callable[[V], W], *, value: Format[W] | None = None, version: int | str | None = None
+    ) -> Table[K, W]:
         """Return a table with `function` applied to each value. The mapped values are not stored, so every
         `get` on the new table calls `function` again.
         """
         _check_step(function, "map")
-        return self._derive("map", function, codec_of(value))
+        return self._derive("map", function, codec_of(value), version_text(version))
 
-    def filter(self, keep: Callable[[V], object]) -> Table[K, V]:
+    def filter(self, keep: Callable[[V], object], *, version: int | str | None = None) -> Table[K, V]:
         """Keep the rows for which `keep` is true. An update for which it is false deletes the key."""
         _check_step(keep, "filter")
-        return self._derive("filter", lambda value: value if _ran(keep(value)) else None, self._step.value)
+        return self._derive(
+            "filter",
+            lambda value: value if _ran(keep(value)) else None,
+            self._step.value,
+            version_text(version),
+        )
 
     def join(
         self,
@@ -471,6 +482,7 @@ class Table(Generic[K, V]):
         on: Callable[[V], L | None] | None = None,
         value: Format[W] | None = None,
         name: str = "",
+        version: int | str | None = None,
     ) -> Table[K, W]:
         """Join two tables by key. The result has a row for each key that both tables have, computed by
         `merge` from the two values. It is updated when either side changes.
@@ -480,7 +492,7 @@ class Table(Generic[K, V]):
         tables may have different partition counts. An update fails if `on` returns another type than that of
         the keys of `other`.
         """
-        return self._join(other, Join("join", merge), on, value, name)
+        return self._join(other, Join("join", merge), on, value, name, version=version_text(version))
 
     def left_join(
         self,
@@ -490,9 +502,10 @@ class Table(Generic[K, V]):
         on: Callable[[V], L | None] | None = None,
         value: Format[W] | None = None,
         name: str = "",
+        version: int | str | None = None,
     ) -> Table[K, W]:
         """Like `join`, but keep every key of this table, merging it with None if `other` has no row."""
-        return self._join(other, Join("left_join", merge), on, value, name)
+        return self._join(other, Join("left_join", merge), on, value, name, version=version_text(version))
 
     @overload
     def group_by(self, function: Callable[[V], str | None]) -> Groups[str, V]: ...
@@ -517,7 +530,9 @@ class Table(Generic[K, V]):
         """Return the table's updates as a stream, with None for a deleted key. If the table is the result of
         an aggregation, several updates of a key may be combined into one.
         """
-        return Stream(self._graph, self._graph.stateless(self._partitioned(), "changes", Operator, None))
+        return Stream(
+            self._graph, self._graph.stateless(self._partitioned(), "changes", stateless.TableChanges, None)
+        )
 
     def to(self, topic: str, *, key: Format[K] | None = None, value: Format[V] | None = None) -> None:
         """Write the table's updates to a topic. If the topic does not exist, it is created as a compacted
@@ -571,17 +586,21 @@ class Table(Generic[K, V]):
         """Like `owner`, but return the address for each partition of the table, by partition number."""
         return _advertising(self._graph).owners(self._stores[0])
 
-    def _derive(self, action: str, function: Callable[[V], Any], codec: Codec) -> Table[K, Any]:
+    def _derive(self, action: str, function: Callable[[V], Any], codec: Codec, version: str) -> Table[K, Any]:
         convert, step = skipping_none(function), self._step
         if not self._everywhere:
-            step = self._graph.stateless(step, action, stateless.MapRows, convert, value=codec, is_table=True)
+            step = self._graph.stateless(
+                step, action, stateless.MapRows, convert, value=codec, is_table=True, version=version
+            )
 
         def read(fetch: Fetch, key: bytes) -> Any:
             return _ran(convert(self._read(fetch, key)))
 
         return Table(self._graph, step, read, self._stores, everywhere=self._everywhere)
 
-    def _join(self, other: Table[Any, Any], join: Join, on: Any, value: Any, name: str) -> Table[K, Any]:
+    def _join(
+        self, other: Table[Any, Any], join: Join, on: Any, value: Any, name: str, *, version: str
+    ) -> Table[K, Any]:
         if not isinstance(other, Table):
             raise TypeError(
                 "a table can only join another table; to join a stream, write stream.join(table, ...)"
@@ -590,12 +609,19 @@ class Table(Generic[K, V]):
         if on is not None:
             _check_step(on, "on=")
             step = add_foreign_key_join(
-                self._graph, (left, right), join, on, name=name, value=codec_of(value)
+                self._graph, (left, right), join, on, name=name, value=codec_of(value), version=version
             )
             read = stored_in(step.topic, step.config.stored_result)
             return Table(self._graph, step, read, (step.topic,))
         step = self._graph.stateful(
-            Role.TABLE_JOIN, join.kind, (left, right), TableJoin, join, name=name, value=codec_of(value)
+            Role.TABLE_JOIN,
+            join.kind,
+            (left, right),
+            TableJoin,
+            join,
+            name=name,
+            value=codec_of(value),
+            version=version,
         )
         return Table(
             self._graph,

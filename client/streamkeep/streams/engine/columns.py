@@ -28,6 +28,15 @@ class Origin(NamedTuple):
     """Decodes a value that is in an internal format. None for a source topic."""
 
 
+class Correction(Struct):
+    """Marks a batch of rows that changed code has computed again. A row that fails keeps its earlier result,
+    whatever the error policy says, because it may only have met a row or a function of another version.
+    """
+
+    failed: set[int] = set()
+    """The original indexes of those rows. The batch's maker tries them again."""
+
+
 class Columns(Struct):
     """A batch of records stored as parallel columns, with one index for each record. Operators share columns
     and never modify them."""
@@ -57,6 +66,7 @@ class Columns(Struct):
     """The name, published type and value of each record's fields, from before steps replaced its value."""
     reach: Container[Step] | None = None
     """The only steps that may receive these records, or None for all. Filling a join restricts it."""
+    correction: Correction | None = None
 
     def __len__(self) -> int:
         return len(self.times)
@@ -97,6 +107,7 @@ class Columns(Struct):
             self.timestamps,
             None if self.typed is None else pick(self.typed),
             self.reach,
+            self.correction,
         )
 
 

@@ -25,8 +25,11 @@ from streamkeep.streams.losses import Loss
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_HEADERS_PER_RECORD
 from streamkeep_common.records import FRAME_HEADER_BYTES
+
+_logger = get_logger(__name__)
 
 _MAX_MESSAGE = 1_000
 _WARNING_INTERVAL_MS = 10_000
@@ -66,6 +69,8 @@ class Environment:
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)
     """After a reset to a time, the start of each step's first window that has all its records."""
     lead_in: LeadIn = field(default_factory=LeadIn)
+    right_versions: Mapping[str, str] = field(default_factory=dict)
+    """As in `FillPlan`."""
     misplaced: dict[str, str] = field(default_factory=dict)
     """Describes a key that another partitioner has placed, for each changelog whose queries are affected."""
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)
@@ -114,6 +119,13 @@ class Context:
     backends: Mapping[str, Backend]
     pacing: Pacing = UNPACED
     phase: Phase = Phase.RUNNING
+    operators: dict[Step, Any] = field(default_factory=dict)
+    unfilled: set[Step] = field(default_factory=set)
+    """The steps that have yet to copy their tables' rows in the filling phase, and so need no corrections."""
+    unwritten: set[Step] = field(default_factory=set)
+    """The joins whose own functions have changed, and that have yet to rewrite all their results."""
+    retries: set[str] = field(default_factory=set)
+    """The changelogs of the joins that may have pending results, which the task's next start tries again."""
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
     failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)
@@ -135,6 +147,20 @@ class Context:
 
     def _lose(self, kind: str, records: int) -> None:
         self.losses[kind] = self.losses.get(kind, Loss()).plus(records, self.environment.now_ms())
+
+    def postpone(self, step: str, key: object, error: Exception) -> None:
+        """Warn of a row that has failed during a change of the program. The caller keeps it for a retry."""
+        if isinstance(error, SchemaRegistryError):
+            raise error
+        if self.environment.may_warn("postponed", step):
+            _logger.warning(
+                "step '%s' keeps the earlier result of rows that fail since the program changed, such as "
+                "that of key %r: %r. Each is tried again when it changes or its task starts. If this "
+                "continues once all processes have the same code and constants, fix the function or the row.",
+                step,
+                key,
+                error,
+            )
 
     def fail(self, step: str, batch: Columns, index: int, error: Exception) -> None:
         """Apply the error policy to a record that failed: raise ProcessingError, skip it, or write a dead

@@ -9,65 +9,42 @@ once at first, and again whenever its row changes:
 
 Responses for different foreign keys come from different tasks and can overtake each other, so `Results` drops
 those for a foreign key that its row no longer has. Those for one foreign key arrive in order.
+
+After a change of the program, recomputed rows take the same paths as corrections. The two sides may run
+different versions then, so each response says which version has computed its row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.streams.codecs import Codec, codec_of, msgpack_codec
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.corrections import UNKNOWN, Recomputed, Rewrite, earlier_result, pass_on
+from streamkeep.streams.engine.joined_rows import (
+    OLD_VERSION,
+    Change,
+    JoinedRow,
+    Pending,
+    Request,
+    Response,
+    answered,
+    changed,
+)
 from streamkeep.streams.engine.joins import Join
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
+from streamkeep.streams.engine.reach import has_foreign_key_join
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
 
 _LENGTH_BYTES = 4
-
-
-class Change(NamedTuple):
-    """An update of a left row: its key, its previous and its new foreign key, and its new value."""
-
-    key: bytes
-    old: bytes | None
-    new: bytes | None
-    left: bytes | None
-
-
-class Request(Struct, array_like=True):
-    """Begins or ends the subscription of the left row `key`. The record's key is the foreign key."""
-
-    key: bytes
-    subscribes: bool
-
-
-class Response(Struct, array_like=True):
-    """The right row of a foreign key, or None if there is none. The record's key is the left row's."""
-
-    foreign_key: bytes
-    right: bytes | None
-
-
-class JoinedRow(Struct, array_like=True, frozen=True):
-    """The state of a left row. `left` and `right` are the values that its current result comes from."""
-
-    foreign_key: bytes | None = None
-    left: bytes | None = None
-    right: bytes | None = None
-    waiting: bytes | None = None
-    """The row's newest value, if its foreign key has changed and the first response has yet to arrive."""
-    failed: bool = False
-    """Whether `merge` has failed for `left` and `right`, so that the row has no result."""
-
-
 _decode_row = msgspec.msgpack.Decoder(JoinedRow).decode
 
 
@@ -112,14 +89,25 @@ class ForeignKeys(StatefulOperator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
         raw = self.raw_values(batch, 0) or [None] * len(batch)
-        changes = []
+        changes: list[Change | None] = []
         for index, (key, value, data) in enumerate(zip(keys, batch.values, raw, strict=True)):
             try:
                 changes.append(self._change(key, value, data))
             except Exception as error:
                 self.fail(batch, index, error)
-                changes.append(self._change(key, None, None))
-        self.emit(batch.with_values(changes))
+                changes.append(self._change(key, None, None) if batch.correction is None else None)
+        batch = batch.with_values(changes)
+        if batch.correction is not None:
+            batch = batch.take([index for index, change in enumerate(changes) if change is not None])
+        self.emit(batch)
+
+    def try_row(self, key: bytes, value: Any, _side: int) -> None:
+        left = self._config.left_value.encode_state(value)
+        self.try_result(key, Change(key, self.store.peek(key), self._foreign_key(value), left))
+
+    def has_moved(self, key: bytes, row: bytes | None) -> bool:
+        """Return whether `on` now gives a stored row another foreign key, or fails for it."""
+        return row is not None and earlier_result(self.foreign_key_of, row) != self.store.peek(key)
 
     def foreign_key_of(self, row: bytes) -> bytes | None:
         return self._foreign_key(self._config.left_value.decode(row))
@@ -171,6 +159,10 @@ class Subscriptions(StatefulOperator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, codec_of(bytes))
         self._subscribers: dict[bytes, dict[bytes, None]] = {}
+        self._version = context.environment.right_versions.get(step.topic, "")
+        self._follows_join = has_foreign_key_join(step.inputs[0])
+        self._outdated: set[bytes] = set()
+        """The rows that filling could not compute, and that are therefore still of an earlier version."""
 
     def resume(self) -> None:
         for stored in self.store.backend:
@@ -189,16 +181,44 @@ class Subscriptions(StatefulOperator):
             if receivers := handle(foreign_key, value):
                 keys += receivers
                 indexes += [index] * len(receivers)
-                responses += [Response(foreign_key, self.store.get(foreign_key))] * len(receivers)
+                corrects = (batch.correction if side == 0 else value.refreshes) is not None
+                responses += [self._response(foreign_key, corrects=corrects)] * len(receivers)
         self.emit(batch.take(indexes).with_keys(keys).with_values(responses))
 
+    def replace_rows(self, rows: Mapping[bytes, bytes | None], outdated: Iterable[bytes]) -> None:
+        """Store recomputed rows without a response. The caller must `resend` them."""
+        self.placement.check_records(rows)
+        for foreign_key, right in rows.items():
+            self.store.put(foreign_key, right)
+        self._outdated.update(outdated)
+
+    def subscriptions(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the foreign key and the left row's key of each subscription."""
+        return ((foreign_key, key) for foreign_key, keys in self._subscribers.items() for key in keys)
+
+    def resend(self, subscriptions: Sequence[tuple[bytes, bytes]], time: int) -> list[Response]:
+        responses = [self._response(foreign_key, corrects=True) for foreign_key, _ in subscriptions]
+        self.emit(Columns([key for _, key in subscriptions], responses, [time] * len(responses)))
+        return responses
+
+    def _response(self, foreign_key: bytes, *, corrects: bool) -> Response:
+        right = self.store.get(foreign_key)
+        is_old = foreign_key in self._outdated or (self._follows_join and self.awaits_correction(foreign_key))
+        version = OLD_VERSION if is_old else self._version
+        if corrects:
+            return Response(RESERVED, right, version, corrects=foreign_key)
+        return Response(foreign_key, right, version)
+
     def _update(self, foreign_key: bytes, right: bytes | None) -> Sequence[bytes]:
+        self._outdated.discard(foreign_key)
         if right is None and self.store.get(foreign_key) is None:
             return ()
         self.store.put(foreign_key, right)
         return list(self._subscribers.get(foreign_key, ()))
 
     def _subscribe(self, foreign_key: bytes, request: Request) -> Sequence[bytes]:
+        if request.refreshes is not None:
+            return [request.refreshes]
         stored = RESERVED + len(foreign_key).to_bytes(_LENGTH_BYTES) + foreign_key + request.key
         self.store.put(stored, b"" if request.subscribes else None)
         subscribers = self._subscribers.setdefault(foreign_key, {})
@@ -214,40 +234,176 @@ class Subscriptions(StatefulOperator):
 class Results(StatefulOperator):
     """Joins each left row with the newest response for its foreign key. The changes are side 0, and the
     responses are side 1.
+
+    A row is *mixed* if another version of the program has computed its right value. If it fails, it keeps its
+    result, and its new values are *pending* until the next message for it or the task's next start.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(JoinedRow))
         self._config: ForeignKeyJoin = step.config
+        self._own_versions = {context.environment.right_versions.get(step.topic, ""), ""}
+        requests = (each for each in context.operators.values() if isinstance(each, Requests))
+        self._requests = next(each for each in requests if each.step.inputs[0] is step.inputs[0])
 
     def receive(self, batch: Columns, side: int) -> None:
         keys = [each.key for each in batch.values] if side == 0 else batch.keys
         self.placement.check_records(keys, side)
-        update = _changed if side == 0 else _answered
-        indexes: list[int] = []
-        values = []
+        update = changed if side == 0 else answered
+        results: dict[int, Any] = {}
+        corrected: dict[bytes, int] = {}
         for index, (key, message) in enumerate(zip(keys, batch.values, strict=True)):
             before = self.store.get(key) or JoinedRow()
             if (row := update(before, message)) is before:
                 continue
-            if row.waiting is None:
+            if batch.correction is not None or (side == 1 and _is_correction(before, message)):
+                row, corrected[key] = before.holding(row), batch.times[index]
+            elif row.waiting is None:
                 try:
-                    value = self._config.result(row)
+                    value = self._result(key, row)
                 except Exception as error:
+                    if self._is_mixed(row) or super().awaits_correction(key):
+                        self._postpone(key, before.holding(row, is_event=True), error)
+                        continue
                     self.fail(self._with_left_row(batch.take([index]), side, row), 0, error)
                     row, value = replace(row, failed=True), None
                 if self._config.has_result(row) or self._config.has_result(before):
-                    indexes.append(index)
-                    values.append(value)
-            self.store.put(key, None if row.left is None and row.waiting is None else row)
-        batch = batch.take(indexes)
+                    results[index] = value
+            self.store.put(key, None if row.is_empty() else row)
+        batch = batch.take(list(results))
         if side == 1:
             batch = replace(batch, keys=list(map(self.step.key.decode, batch.keys)), origin=None)
-        self.emit(batch.with_values(values))
+        self.emit(batch.with_values(list(results.values())))
+        if corrected and self.step not in self.context.unfilled:
+            self._settle(corrected)
 
     def left_row(self, key: bytes) -> bytes | None:
         row: JoinedRow = self.store.peek(key) or JoinedRow()
-        return row.left if row.waiting is None else row.waiting
+        return row.newest().left if row.waiting is None else row.waiting
+
+    # --- corrections ---
+
+    def try_row(self, key: bytes, change: Change, _side: int) -> None:
+        row = changed(self.store.peek(key) or JoinedRow(), change)
+        if row.waiting is None and not self._is_mixed(row):
+            self.try_result(key, self._config.result(row))
+
+    def awaits_correction(self, key: bytes) -> bool:
+        row: JoinedRow = self.store.peek(key) or JoinedRow()
+        is_old = self._is_mixed(row) or row.version == OLD_VERSION
+        return is_old or row.awaits_result() or super().awaits_correction(key)
+
+    def expect_versions(self) -> None:
+        """Note that the program has changed, so that a right value without a version is of an earlier one."""
+        self._own_versions.discard("")
+
+    def review(self, keys: Iterable[bytes], rewrite: Rewrite, time: int) -> list[JoinedRow]:
+        """Pass on the results of the rows that are pending or must be rewritten, and return those rows.
+
+        A mixed row first asks for its right value again. If both sides have changed, it then gets one
+        correction, instead of a false one in between.
+        """
+        rows, due, asking = [], {}, {}
+        for key in keys:
+            row: JoinedRow | None = self.store.peek(key)
+            if row is None:
+                continue
+            is_current = row.foreign_key is None or row.version in self._own_versions
+            if is_current and not (rewrite or row.pending):
+                continue
+            newest = row.newest() if is_current else replace(row.newest(), version=row.version or OLD_VERSION)
+            self._put(key, row.holding(newest, rewrite))
+            rows.append(row)
+            if is_current:
+                due[key] = time
+            elif row.waiting is None:
+                asking[key] = row.foreign_key
+        requests = [Request(RESERVED, subscribes=False, refreshes=key) for key in asking]
+        self._requests.emit(Columns(list(asking.values()), requests, [time] * len(asking)))
+        self._settle(due)
+        return rows
+
+    def send_when_settled(self, key: bytes) -> None:
+        """Have a pending row's result reach the later tables even if it turns out to be unchanged."""
+        row: JoinedRow = self.store.peek(key)
+        self._put(key, row.holding(row.newest(), Rewrite.TABLES))
+
+    def _settle(self, times: Mapping[bytes, int]) -> None:
+        """Try to pass on the results of these keys' pending values."""
+        rows: dict[bool, list[Recomputed]] = {False: [], True: []}
+        for key, time in times.items():
+            row: JoinedRow | None = self.store.get(key)
+            if row is None or row.pending is None or row.waiting is not None:
+                continue
+            if row.pending.is_event:
+                self._settle_event(key, row, time)
+            elif (recomputed := self._recompute(key, row, row.pending, time)) is not None:
+                rows[self._is_mixed(row.newest())].append(recomputed)
+        for is_mixed, part in rows.items():
+            for key in pass_on(self, part, is_mixed=is_mixed):
+                sent: JoinedRow = self.store.get(key) or JoinedRow()
+                pending = Pending(
+                    sent.left, sent.right, rewrite=Rewrite.TABLES, is_missed=is_mixed, is_sent=True
+                )
+                self._put(key, replace(sent, pending=pending))
+
+    def _settle_event(self, key: bytes, before: JoinedRow, time: int) -> None:
+        row = before.newest()
+        record = Columns([self.step.key.decode(key)], [row.left], [time])
+        try:
+            value = self._result(key, row)
+        except Exception as error:
+            if self._is_mixed(row) or super().awaits_correction(key):
+                self._postpone(key, before, error)
+                return
+            self.fail(record, 0, error)
+            row, value = replace(row, failed=True), None
+        self._put(key, row)
+        if self._config.has_result(row) or self._config.has_result(before):
+            self.emit(record.with_values([value]))
+
+    def _recompute(self, key: bytes, before: JoinedRow, pending: Pending, time: int) -> Recomputed | None:
+        row, had_result = before.newest(), self._config.has_result(before)
+        is_same = (row.left, row.right) == (before.left, before.right)
+        if is_same and not pending.rewrite:
+            self._put(key, replace(before, pending=None))
+            return None
+        try:
+            value = self._result(key, row)
+        except Exception as error:
+            if before.failed and not self._is_mixed(row):  # It has already met the error policy.
+                self._put(key, replace(row, failed=True))
+            else:
+                self._postpone(key, before, error)
+            return None
+        has_result = self._config.has_result(row)
+        was_seen = had_result or before.failed or before.is_withdrawn
+        self._put(key, replace(row, is_withdrawn=was_seen and not has_result))
+        if pending.is_missed:
+            earlier = UNKNOWN
+        elif has_result or had_result:
+            earlier = value if is_same and had_result else earlier_result(self._config.result, before)
+        else:
+            return None
+        return Recomputed(key, value, earlier, time, pending.rewrite, is_new=not was_seen)
+
+    def _is_mixed(self, row: JoinedRow) -> bool:
+        return row.version not in self._own_versions and row.right is not None
+
+    def _result(self, key: bytes, row: JoinedRow) -> Any:
+        if self._is_mixed(row):
+            # `merge` may pass the right value on unread. A later function must fail before any step gets it.
+            self.try_result(key, self._config.result(row))
+        return self._config.result(row)
+
+    def _postpone(self, key: bytes, row: JoinedRow, error: Exception) -> None:
+        self.context.postpone(self.step.label, self.step.key.decode(key), error)
+        self._put(key, row)
+
+    def _put(self, key: bytes, row: JoinedRow) -> None:
+        self.store.put(key, None if row.is_empty() else row)
+        if row.pending is not None:
+            self.context.retries.add(self.step.topic)
 
     def _with_left_row(self, record: Columns, side: int, row: JoinedRow) -> Columns:
         """Return the record for the dead letter of a failed result, which is the left row, not a response."""
@@ -256,15 +412,6 @@ class Results(StatefulOperator):
         return replace(record, keys=[self.step.key.decode(record.keys[0])], values=[row.left], origin=None)
 
 
-def _changed(row: JoinedRow, change: Change) -> JoinedRow:
-    if change.new is None:
-        return JoinedRow(None, change.left)
-    if change.new != row.foreign_key or row.waiting is not None:
-        return JoinedRow(change.new, row.left, row.right, waiting=change.left, failed=row.failed)
-    return JoinedRow(change.new, change.left, row.right)
-
-
-def _answered(row: JoinedRow, response: Response) -> JoinedRow:
-    if response.foreign_key != row.foreign_key:
-        return row
-    return JoinedRow(row.foreign_key, row.left if row.waiting is None else row.waiting, response.right)
+def _is_correction(row: JoinedRow, response: Response) -> bool:
+    """The first response is also one if a correction has changed the row's foreign key."""
+    return response.corrects is not None or (row.waiting is not None and row.pending is not None)

@@ -18,6 +18,7 @@ from streamkeep.streams.engine.key_checks import (
     warn_of_split_keys,
 )
 from streamkeep.streams.engine.messages import Partial, Row
+from streamkeep.streams.engine.reach import has_foreign_key_join
 from streamkeep.streams.engine.state.store import Store
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
@@ -29,6 +30,8 @@ from streamkeep_common.records import FRAME_HEADER_BYTES
 _MAX_RECORD_BYTES = MAX_BATCH_BYTES - FRAME_HEADER_BYTES
 _ROW_OVERHEAD_BYTES = 48
 """The most that an internal topic adds to the size of a record."""
+_POSTPONING = frozenset(Role) - {Role.AGGREGATE, Role.WINDOW, Role.STREAM_JOIN, Role.SEND}
+"""The steps for which a failed correction can be repeated. The others never get a row twice."""
 
 
 class Operator:
@@ -48,6 +51,18 @@ class Operator:
     def receive(self, batch: Columns, _side: int, /) -> None:
         """Process a non-empty batch of records from one input."""
         self.emit(batch)
+
+    def try_row(self, _key: bytes, _value: Any, _side: int, /) -> None:
+        """Raise the error that a table's row would cause here or in a later table. Change nothing."""
+
+    def try_result(self, key: bytes, value: Any) -> None:
+        for operator, side in () if value is None else self.outputs:
+            self.context.operators[operator.step].try_row(key, value, side)
+
+    def awaits_correction(self, key: bytes) -> bool:
+        """Return whether an earlier foreign-key join has yet to bring a row up to this program's version."""
+        tables = (each for each in self.step.inputs if has_foreign_key_join(each))
+        return any(self.context.operators[each].awaits_correction(key) for each in tables)
 
     def on_time(self, time: int) -> None:
         """Emit the results that are due now that event time has reached `time`."""
@@ -97,6 +112,10 @@ class Operator:
         )
 
     def fail(self, batch: Columns, index: int, error: Exception) -> None:
+        if batch.correction is not None and self.step.role in _POSTPONING:
+            self.context.postpone(self.step.label, batch.keys[index], error)
+            batch.correction.failed.add(batch.row(index))
+            return
         if isinstance(error, UnstorableValueError) and self.context.environment.options.errors != "stop":
             # A StateError stops the application, but a record with an unstorable value can be skipped.
             error = ValueError(error.message)
@@ -120,10 +139,14 @@ class Operator:
 
     def call_for_rows(self, function: Callable[[Any], Any], batch: Columns, values: Sequence[Any]) -> Columns:
         """Like `call`, for the updates of a table. Return the batch with the results as its values. A record
-        that fails deletes its key, because the key's previous result no longer holds.
+        that fails deletes its key, because the key's previous result no longer holds. A correction that
+        fails is left out.
         """
         results, errors = map_column(function, values)
         errors |= _unrun_errors(results, NEEDS_AWAIT)
+        if batch.correction is not None:
+            batch, results = self.without_failed(batch, results, errors)
+            return batch.with_values(results)
         for index in sorted(errors):
             self.fail(batch, index, errors[index])
             results[index] = None

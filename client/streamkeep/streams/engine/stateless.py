@@ -48,7 +48,17 @@ class MapRows(Operator):
     """Implements `map` and `filter` of a table."""
 
     def receive(self, batch: Columns, _side: int) -> None:
-        self.emit(self.call_for_rows(self.step.config, batch, batch.values))
+        self.emit(self.derive(batch))
+
+    def derive(self, batch: Columns) -> Columns:
+        return self.call_for_rows(self.step.config, batch, batch.values)
+
+    def try_row(self, key: bytes, value: Any, _side: int) -> None:
+        self.try_result(key, self.step.config(value))
+
+
+class TableChanges(Operator):
+    """Implements `changes`, where a table's updates become the records of a stream."""
 
 
 class KeyBy(Operator):
@@ -107,9 +117,17 @@ class RowsWithHeaders(Operator):
     """Implements `with_headers` of a table. An update that fails becomes a deletion without headers."""
 
     def receive(self, batch: Columns, _side: int) -> None:
-        headers = self.call_for_rows(self._headers, batch, _records(batch)).values
-        values = [None if own is None else value for value, own in zip(batch.values, headers, strict=True)]
-        self.emit(replace(batch, values=values, headers=[own or () for own in headers], typed=None))
+        self.emit(self.derive(batch))
+
+    def derive(self, batch: Columns) -> Columns:
+        batch = self.call_for_rows(
+            lambda record: (record.value, self._headers(record)), batch, _records(batch)
+        )
+        pairs = [pair or (None, ()) for pair in batch.values]
+        return replace(batch, values=[it[0] for it in pairs], headers=[it[1] for it in pairs], typed=None)
+
+    def try_row(self, key: bytes, value: Any, _side: int) -> None:
+        self.try_result(key, value)
 
     def _headers(self, record: Record[Any, Any]) -> Headers:
         if isinstance(returned := self.step.config(record), NEEDS_AWAIT):

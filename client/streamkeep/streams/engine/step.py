@@ -44,6 +44,8 @@ class Role(Enum):
 TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN, Role.RETAIN})
 TABLES = frozenset({Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN, Role.FOREIGN_KEY, Role.GROUP})
 STATEFUL = TIMED | TABLES
+ACCUMULATING = frozenset({Role.AGGREGATE, Role.WINDOW, Role.PROCESS, Role.STREAM_JOIN})
+"""The steps that take each record for a new event, and would count a row twice if it were sent again."""
 QUERIED = frozenset({Role.TABLE, Role.AGGREGATE, Role.RETAIN, Role.FOREIGN_KEY})
 """The steps whose state queries read."""
 READING = frozenset({Role.SOURCE, Role.RECEIVE})
@@ -80,6 +82,18 @@ class Step:
     A later version of the program can reuse the state only if it still has all of these. It may add others.
     """
     is_table: bool = False
+    version: str = ""
+    """The user's `version=`, which stands for the changes that the digest of the step's code cannot see."""
+
+    @property
+    def joins_tables(self) -> bool:
+        """Return whether the step emits the results of a join of two tables."""
+        return self.is_table and self.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY)
+
+    @property
+    def has_subscribers(self) -> bool:
+        """Return whether the step is the one that has the right rows of a foreign-key join."""
+        return self.action == "subscriptions"
 
     @property
     def label(self) -> str:
@@ -110,6 +124,13 @@ class Step:
             if not (within_task and step.role is Role.RECEIVE):
                 waiting += [each for each in dict.fromkeys(step.inputs) if each not in seen]
                 seen.update(step.inputs)
+
+
+def version_text(version: int | str | None) -> str:
+    """Check the argument `version=`, and return it as `Step.version`."""
+    if version is not None and not isinstance(version, int | str):
+        raise TypeError(f"version= must be a whole number or a string, not {version!r}")
+    return "" if version is None else str(version)
 
 
 def underlying_table(step: Step) -> Step:

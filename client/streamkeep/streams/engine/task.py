@@ -8,9 +8,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Context, Environment, Phase, Write
+from streamkeep.streams.engine.filling.work import Code, Work, short_name
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.map_async import MapAsync
@@ -64,6 +66,12 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """The task's recent losses. Only its first input has them."""
     digests: list[str] = msgspec.field(default_factory=list)
     """The versions of the program that have computed the rows of the task's joins, as in `FillPlan`."""
+    code: dict[str, Code] = msgspec.field(default_factory=dict)
+    """The versions that have computed their results. Here and below, steps go by their `short_name`."""
+    work: dict[str, Work] = msgspec.field(default_factory=dict)
+    """What was left to do, if the task was still being filled."""
+    retries: list[str] = msgspec.field(default_factory=list)
+    """As in `Context`."""
     lead_in_end: int = 0
     """The offset at which the lead-in of a reset ends, until the task has passed it."""
 
@@ -139,9 +147,9 @@ class Task:
         for operator in (self.operators[step] for each in self._lookups for step in each.table_steps):
             if isinstance(operator, TableJoin):
                 operator.is_looked_up = True
-        self.committed_digests: dict[Step, list[str]] = {}
-        """The digests that came with the offset of each input."""
-        self._digests: list[str] = []
+        self.resumed: dict[Step, OffsetMetadata] = {}
+        """The metadata of the offset at which each input has started."""
+        self._program = OffsetMetadata()
         self._resume(offsets)
         self._committed = self._progress() if is_committed else []
         self._has_results = False
@@ -186,10 +194,10 @@ class Task:
         yield
         self.context.phase = Phase.RUNNING
 
-    def set_digests(self, digests: list[str]) -> None:
-        """Have the next commit record these digests, even if the task is idle."""
-        self._digests = digests
-        if any(each != digests for each in self.committed_digests.values()):
+    def set_digests(self, digests: list[str], code: dict[str, Code], work: dict[str, Work]) -> None:
+        """Have the next commit record these fields of `OffsetMetadata`, even if the task is idle."""
+        was_filling, self._program = self._program.work, OffsetMetadata(digests=digests, code=code, work=work)
+        if was_filling or any((each.digests, each.code) != (digests, code) for each in self.resumed.values()):
             self._committed = []
 
     def fire_wall_timers(self) -> None:
@@ -256,9 +264,10 @@ class Task:
         steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.uses_time}
         dated = max((each.watermark_dated for each in self._lookups), default=None)
         kept = {each.step.name: each.kept() for each in self._windows if each.window.lateness_ms}
+        retries = sorted(map(short_name, self.context.retries))
         offsets = {}
         for each in self.inputs:
-            progress = OffsetMetadata(steps=steps, watermark_dated=dated, kept=kept, digests=self._digests)
+            progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
@@ -275,7 +284,7 @@ class Task:
             progress = metadata_of(committed)
             each.fetched = committed.offset
             self.context.losses |= progress.losses
-            self.committed_digests[each.step] = progress.digests
+            self.resumed[each.step] = progress
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
                 each.lead_in_end = progress.lead_in_end
@@ -313,7 +322,7 @@ def metadata_of(committed: CommittedOffset) -> OffsetMetadata:
 
 
 def _connect(steps: Sequence[Step], context: Context) -> dict[Step, Operator]:
-    operators: dict[Step, Operator] = {}
+    operators: dict[Step, Operator] = context.operators
     for step in steps:
         operator = operators[step] = step.operator(step, context)
         if step.role is Role.LATE:

@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import dataclass, replace
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.step import STATEFUL
+from streamkeep.streams.engine.task import metadata_of
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
+from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.input_gaps import describe_gaps
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About, about, changed_steps, check_compatible, successor
 from streamkeep.streams.topology.changes import Change, describe_changes, time_text
+from streamkeep.streams.topology.code_changes import describe_code_changes
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep.streams.topology.reprocessing import plan_lead_in, read_from
@@ -41,11 +45,12 @@ class Plan:
     """The partition counts of the topics that exist."""
     gaps: list[str]
     """Warnings of the records that are missing from the input after a reset to a time."""
+    code_changes: Sequence[Change] = ()
 
     @property
     def changes(self) -> list[Change]:
         changes = describe_changes(self.layout, self.stored, self.current, self.existing)
-        return changes + [Change(each, is_exact=False) for each in self.gaps]
+        return [*changes, *self.code_changes, *(Change(each, is_exact=False) for each in self.gaps)]
 
     @property
     def changed_steps(self) -> list[str]:
@@ -84,7 +89,8 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
         check_compatible(graph.app, baseline, current, deleted)
         current = successor(baseline, current)
         current.replaced = await records.replaced(baseline, current)
-    return Plan(layout, stored, current, named, existing, await _gaps(client, layout, stored))
+    plan = Plan(layout, stored, current, named, existing, await _gaps(client, layout, stored))
+    return replace(plan, code_changes=await _code_changes(client, plan))
 
 
 async def _gaps(client: Client, layout: Layout, stored: About | None) -> list[str]:
@@ -94,6 +100,26 @@ async def _gaps(client: Client, layout: Layout, stored: About | None) -> list[st
     return await describe_gaps(
         client, {it: min(time, earlier.get(it, time)) for it, time in starts.items() if it in layout.external}
     )
+
+
+async def _code_changes(client: Client, plan: Plan) -> list[Change]:
+    graph = plan.layout.graph
+    if plan.stored is None or offsets_topic(graph.app) not in plan.existing:
+        return []
+    filling = plan_filling(graph, plan.current)
+    if not (filling.digests or filling.results):
+        return []
+    # An open transaction of a killed process must not delay the start, so the copies may be a little old.
+    copies = await offset_copies.OffsetCopies(client, graph.app).all(wait=False)
+    offsets = {
+        each: CommittedOffset(copy.offset, copy.metadata)
+        for spec in plan.layout.tasks
+        for each in spec.inputs
+        if (copy := copies.get(offset_copies.copy_key(each)))
+    }
+    offsets |= await state_marks.group_offsets(ClusterAdmin(client), graph.app)
+    committed = {each: metadata_of(at) for each, at in offsets.items()}
+    return describe_code_changes(plan.layout, plan.stored, filling, committed)
 
 
 async def check_members(registry: Registry, clock: Clock, fits: Callable[[str], bool]) -> None:

@@ -21,6 +21,7 @@ from streamkeep_local.extras import install_command
 _CHECKPOINT = b"c"
 _ROW = b"r"
 """The prefix of each row's key, which keeps it from colliding with the checkpoint's key."""
+_ROWS_PER_READ = 200
 _ROWS_PER_STATEMENT = 400
 """Each statement gives up Python's global lock, and may wait long to regain it. Old versions of SQLite allow
 999 parameters.
@@ -108,7 +109,15 @@ class SqliteBackend(DiskBackend):
         return rows[0][0] if rows else None
 
     def _items(self) -> Iterable[tuple[bytes, bytes]]:
-        return self._database.execute("SELECT key, value FROM state")
+        # An open cursor would see some of the writes made during the scan, and keep the WAL from shrinking.
+        query, last = "SELECT key, value FROM state WHERE key > ? ORDER BY key LIMIT ?", b""
+        while True:
+            with self._lock:
+                rows = self._database.execute(query, (last, _ROWS_PER_READ)).fetchall()
+            if not rows:
+                return
+            yield from rows
+            last = rows[-1][0]
 
     def _write(self, changes: Changes) -> None:
         keys = sorted(changes)  # Each page of the tree is then written once.

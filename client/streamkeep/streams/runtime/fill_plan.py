@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, takewhile
 
 import msgspec
 from google.protobuf.message import Message
 
 from streamkeep._program.code_digest import BYTECODE, code_digest
-from streamkeep.streams.engine.filling.filler import FillPlan
+from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.filling.work import Code, FillPlan, short_name
 from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.stateless import MapRows
-from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.step import TABLES, Role, Step, underlying_table
 from streamkeep.streams.json_types import is_model
 from streamkeep.streams.shapes import classes_in, fields_of
 from streamkeep.streams.topology.about import About
@@ -29,20 +31,75 @@ def plan_filling(graph: Graph, about: About) -> FillPlan:
                 parts += [part for each in tables for part in _definition(each)]
             if step.operator is GroupRows:
                 parts += [*step.config.definition, *_shape(step.config.key.type)]
-            digests[step.topic] = code_digest([step.name, *parts])
+            digests[step.topic] = code_digest([step.name, *parts, *_version(step)])
+    paths = {step: _paths_to_sinks(step, graph) for step in graph.steps if step.role in TABLES}
     return FillPlan(
         about.added,
         {topic for topic, each in about.internal.items() if each.has_computed_rows},
         {topic: each.new_sinks for topic, each in about.internal.items()},
         digests,
         BYTECODE,
+        {step.topic: code for step, sinks in paths.items() if (code := _code(step, sinks))},
+        _right_versions(graph),
+        {
+            step.topic
+            for step, sinks in paths.items()
+            if any(each.version for each in chain(step.upstream(), *sinks))
+        },
     )
+
+
+def _paths_to_sinks(table: Step, graph: Graph) -> list[list[Step]]:
+    """Return the steps between a stored table and each of its output topics, beginning with the sink."""
+    sinks = (each for each in graph.steps if each.role is Role.SINK and each.is_table)
+    return [
+        list(takewhile(lambda step: step is not table, sink.upstream()))
+        for sink in sinks
+        if underlying_table(sink.inputs[0]) is table
+    ]
+
+
+def _code(table: Step, paths: list[list[Step]]) -> Code | None:
+    sinks = {
+        short_name(path[0].topic): code_digest(
+            part for step in path if step.operator is MapRows for part in (step.config, *_version(step))
+        )
+        for path in paths
+    }
+    if not table.joins_tables:
+        return Code("", "", sinks) if sinks else None
+    config = table.config
+    if table.role is Role.FOREIGN_KEY:
+        functions, codecs = [config.join.merge, config.on], [config.left_value, config.right_value]
+    else:
+        functions, codecs = [config.merge], [each.value for each in table.inputs]
+    types = [part for codec in (*codecs, table.value) for part in _format(codec)]
+    types += [each.version for each in table.upstream() if each.role is Role.TABLE]
+    return Code(code_digest([*functions, *_version(table)]), code_digest(types), sinks)
+
+
+def _right_versions(graph: Graph) -> dict[str, str]:
+    versions: dict[str, str] = {}
+    for step in (each for each in graph.steps if each.has_subscribers):
+        right = step.inputs[0]
+        parts = (part for each in right.upstream() if each.is_table for part in _definition(each))
+        version = "raw" if right.role is Role.TABLE else code_digest(parts)
+        versions |= {each.topic: version for each in graph.steps if each.config is step.config}
+    return versions
+
+
+def _version(step: Step) -> list[str]:
+    """Return nothing for a step without a version, so that it keeps the digest of earlier releases."""
+    return [step.version] if step.version else []
+
+
+def _format(codec: Codec) -> list[object]:
+    return [codec.name, *_shape(codec.type), *_schema(codec.serializer)]
 
 
 def _definition(table: Step) -> Iterator[object]:
     """Yield the functions and types with which a step computes its rows."""
-    yield from (table.action, table.traits, table.value.name, *_shape(table.value.type))
-    yield from _schema(table.value.serializer)
+    yield from (table.action, table.traits, *_format(table.value), *_version(table))
     if table.operator is MapRows:
         yield table.config
     elif table.role is Role.AGGREGATE:

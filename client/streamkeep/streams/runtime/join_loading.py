@@ -14,6 +14,7 @@ from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.grouping.results import GroupResults
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.task import metadata_of
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
@@ -42,7 +43,7 @@ class JoinLoader:
         steps = [each for each in self._layout.graph.steps if each in feeding]
         tables = [each for each in steps if each.role is Role.SOURCE and each.is_table]
         receivers = [each for each in steps if each.role is Role.RECEIVE]
-        # The tables of an added join are already read. Each task sends their rows with its first commit.
+        # The tables of an added join are already read. Each task sends their rows while it is filled.
         await self._wait_until_processed(receivers)
         for stage in (tables, *([each] for each in receivers)):
             await self._wait_until_processed(stage)
@@ -59,7 +60,9 @@ class JoinLoader:
                     ends = {each: self._bounds.get(each, end) for each, end in ends.items()}
                 committed = await self._member.committed(ends)
                 ends = {
-                    each: ends[each] for each, at in committed.items() if at is None or at.offset < ends[each]
+                    each: ends[each]
+                    for each, at in committed.items()
+                    if at is None or at.offset < ends[each] or metadata_of(at).work
                 }
                 if not ends:
                     return

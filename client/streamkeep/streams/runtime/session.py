@@ -87,7 +87,7 @@ class Session:
             self._transactional = RelayProducer(
                 client, transactional_id=f"{options.name}-{client.rng.randbytes(8).hex()}"
             )
-        self._directory = directory
+        self.directory = directory
         self._copies = OffsetCopies(client, options.name)
         self._unacknowledged: list[Deliveries] = []
         self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
@@ -156,7 +156,7 @@ class Session:
             for each, end in ends.items():
                 topic = await self.client.metadata.topic(each.topic, timeout_s=self.client.request_timeout_s)
                 backends[each] = opened.enter_context(
-                    closing(self._directory.open(each, topic.topic_id, end, topic.mirror.last_cut_version))
+                    closing(self.directory.open(each, topic.topic_id, end, topic.mirror.last_cut_version))
                 )
             await restore(self.client, backends, ends, self.environment.metrics)
             has_state = any(backend.offset for backend in backends.values())

@@ -3,7 +3,8 @@ reused."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
@@ -59,6 +60,22 @@ class StateDirectory:
         backend.close()
         self._disk.remove_tree(directory)
         return self.open(changelog, topic_id, end_offset, cut_version)
+
+    @contextmanager
+    def open_scratch(self, changelog: TopicPartition) -> Iterator[Backend]:
+        """Open an empty store beside the open store of a changelog partition, and remove it afterwards."""
+        if self._claim is None:
+            yield MemoryBackend()
+            return
+        directory = self._claim[0] / changelog.topic / f"{changelog.partition}.scratch"
+        self._disk.make_directories(directory)
+        self._disk.remove_tree(directory)  # A killed process may have left its rows.
+        self._disk.make_directories(directory)
+        try:
+            with closing(SqliteBackend(directory, Checkpoint(str(changelog), b""), self._now_ms)) as backend:
+                yield backend
+        finally:
+            self._disk.remove_tree(directory)
 
     def close(self) -> None:
         if self._claim is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import Any, TypeVar
 
@@ -36,6 +36,7 @@ from streamkeep.streams.topology.about import table_sinks
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownMemberError
+from streamkeep_common.limits import MIB
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
 T = TypeVar("T")
@@ -48,6 +49,8 @@ _REQUEST_CHECK_S = 0.002
 _RESTORE_POLL_S = 0.005
 _MAX_RESEND_INTERVAL_MS = 500
 _MAX_POSTPONEMENT_S = 1.0
+_FILL_BYTES = 4 * MIB
+"""How much a task with its stores on disk may fill before it commits."""
 _WORK_PER_COMMIT = 9
 """While records are waiting to be processed, the next commit is postponed by up to this many times the
 duration of the last one.
@@ -341,7 +344,16 @@ class Worker:
 
     def _fill(self, task: Task) -> Task:
         read = partial(read_below, self.session.client, self._stopping)
-        Filler(task, self.session.deployment.fill_plan, read).run()
+        filler = Filler(task, self.session.deployment.fill_plan, read, self.session.directory.open_scratch)
+        uncommitted_bytes = 0
+        with closing(filler.run()) as parts:
+            for size_bytes in parts:
+                self._stopping.check()
+                uncommitted_bytes += size_bytes
+                if uncommitted_bytes >= _FILL_BYTES and self._environment.options.store != "memory":
+                    with self._stop_timeout.enforced(is_on=False):
+                        self._commit_tasks([task])
+                    uncommitted_bytes = 0
         return task
 
     def _has_ended(self, each: Input) -> bool:

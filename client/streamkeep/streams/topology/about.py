@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation
-from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step, underlying_table
+from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, TABLES, Role, Step, underlying_table
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.topology.describe import as_mermaid, as_text
@@ -25,7 +25,6 @@ VERSION = 1
 """The format version of the `About` record and of the internal topics."""
 
 _AGGREGATES = "aggregates "
-_ACCUMULATING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS, Role.STREAM_JOIN)
 
 
 class InternalTopic(Struct):
@@ -198,7 +197,7 @@ def table_sinks(graph: Graph) -> list[Step]:
         for sink in sinks
         if sink.is_table
         and writers[sink.topic] == 1
-        and not any(it.role in _ACCUMULATING for it in sink.upstream())
+        and not any(it.role in ACCUMULATING for it in sink.upstream())
     ]
 
 
@@ -325,7 +324,7 @@ def _internal_topic(step: Step, steps: list[Step]) -> InternalTopic:
         return _group_topic(step, steps)
     reducer = step.config.reducer if isinstance(step.config, Aggregation) else None
     parts = [each for each in steps if each.role is Role.FOREIGN_KEY and each.config is step.config]
-    later = [each for each in steps if parts and each.role in _ACCUMULATING and step in each.upstream()]
+    later = [each for each in steps if parts and each.role in ACCUMULATING and step in each.upstream()]
     copied = [each for part in parts or [step] for each in part.inputs if each.is_table]
     return InternalTopic(
         step.name,
@@ -348,7 +347,7 @@ def _group_topic(step: Step, steps: list[Step]) -> InternalTopic:
         [],
         aggregates=step.config.kinds if step.is_table else {},
         has_computed_rows=not step.is_table,
-        dependents=[each.topic for each in steps if each.role in _ACCUMULATING and step in each.upstream()],
+        dependents=[each.topic for each in steps if each.role in ACCUMULATING and step in each.upstream()],
     )
 
 

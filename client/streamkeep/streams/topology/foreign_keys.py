@@ -8,6 +8,7 @@ from typing import Any
 
 from streamkeep.streams.codecs import Codec, key_codec, msgpack_codec
 from streamkeep.streams.engine import foreign_keys
+from streamkeep.streams.engine.joined_rows import Request, Response
 from streamkeep.streams.engine.joins import Join
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
@@ -15,7 +16,14 @@ from streamkeep.streams.topology.graph import Graph
 
 
 def add_foreign_key_join(
-    graph: Graph, tables: tuple[Step, Step], join: Join, on: Callable[[Any], Any], *, name: str, value: Codec
+    graph: Graph,
+    tables: tuple[Step, Step],
+    join: Join,
+    on: Callable[[Any], Any],
+    *,
+    name: str,
+    value: Codec,
+    version: str,
 ) -> Step:
     """Add a join of two tables, in which `on` returns a left row's key in the right table. Return the step
     whose output is the joined table.
@@ -25,7 +33,17 @@ def add_foreign_key_join(
     name = name or f"{left.name}.{join.kind}.{right.name}"
     traits = (f"foreign keys as {right.key.name}", f"rows as {left.value.name} and {right.value.name}")
     result = Step(
-        Role.FOREIGN_KEY, join.kind, name, (), left.key, value, foreign_keys.Results, config, "", traits
+        Role.FOREIGN_KEY,
+        join.kind,
+        name,
+        (),
+        left.key,
+        value,
+        foreign_keys.Results,
+        config,
+        "",
+        traits,
+        version=version,
     )
 
     def add(action: str, operator: type[Operator], *inputs: Step) -> Step:
@@ -37,7 +55,7 @@ def add_foreign_key_join(
         return graph.stateless(source, action, operator, None, role=Role.REKEY, **codecs)
 
     changes = add("foreign-keys", foreign_keys.ForeignKeys, left)
-    requests = rekeyed(changes, "requests", foreign_keys.Requests, foreign_keys.Request)
+    requests = rekeyed(changes, "requests", foreign_keys.Requests, Request)
     subscriptions = add("subscriptions", foreign_keys.Subscriptions, right, requests)
-    responses = rekeyed(subscriptions, "responses", Operator, foreign_keys.Response)
+    responses = rekeyed(subscriptions, "responses", Operator, Response)
     return graph.add(replace(result, inputs=(changes, responses), is_table=True))

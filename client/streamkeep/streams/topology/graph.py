@@ -88,6 +88,7 @@ class Graph:
         name: str,
         value: Codec,
         traits: tuple[str, ...] = (),
+        version: str = "",
     ) -> Step:
         """Add a stateful step, and return it. If `name` is empty, the name is derived from the step's inputs
         and its action.
@@ -99,7 +100,7 @@ class Graph:
         name = name or ".".join([left.name, action, *(other.name for other in others)])
         is_table = role in TABLES
         return self.add(
-            Step(role, action, name, inputs, left.key, value, operator, config, "", traits, is_table)
+            Step(role, action, name, inputs, left.key, value, operator, config, "", traits, is_table, version)
         )
 
 

@@ -1,201 +1,182 @@
-"""Fills a task's new tables and joins, and updates the rows that its joins have copied.
+"""Fills a task's new tables and joins, and corrects the rows and results of those whose code has changed.
 
-It runs before the task's first record, and is committed with its first commit. That commit also records each
-join's digest, so the work is repeated only if it was interrupted or the program has changed.
+It runs before the task's first record. Each commit records the digests of the steps that are done and the
+work that is left, so whichever version of the program gets the task next finishes or undoes it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
+from contextlib import AbstractContextManager
 from functools import partial
-from itertools import islice
-from typing import NamedTuple
 
-from streamkeep.serializers import SchemaRegistryError
+from msgspec.structs import replace
+
 from streamkeep.streams.codecs import skipping_none
-from streamkeep.streams.engine.columns import Columns, map_column
+from streamkeep.streams.engine.columns import Columns, Correction, map_column
+from streamkeep.streams.engine.corrections import Rewrite
 from streamkeep.streams.engine.filling.groups import regroup
+from streamkeep.streams.engine.filling.lookups import VersionFiller
 from streamkeep.streams.engine.filling.replay import ReadTopic, replay
-from streamkeep.streams.engine.filling.rows import Copies, Rows, TableRows, operator_of, warn_of_failure
+from streamkeep.streams.engine.filling.rows import Rows, TableRows, chunks, keys_of, operator_of, size_of
+from streamkeep.streams.engine.filling.work import Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.foreign_keys import ForeignKeys, Results, Subscriptions
 from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.inputs import Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.engine.tables import SourceTable, TableJoin
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.times import NO_TIME
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
 
-
-class FillPlan(NamedTuple):
-    """What earlier deployments imply for the steps, which are given by their changelog topics."""
-
-    added: Collection[str]
-    """The steps that were added or reset after the application's first start."""
-    computed: Collection[str]
-    """The joins that may have rows which the program has computed, and might now compute differently."""
-    new_sinks: Mapping[str, Collection[str]]
-    """The output topics that were added together with each step."""
-    digests: Mapping[str, str]
-    """For each join, a hash that changes with its tables' functions and types, and with each reset."""
-    digest_format: str
-    """It is committed before the digests. Those of another format say nothing."""
+OpenScratch = Callable[[TopicPartition], AbstractContextManager[Backend]]
+"""Opens an empty, temporary store for the step that has a changelog partition."""
 
 
 class Filler:
     """Brings the tables and joins of one restored task up to date."""
 
-    def __init__(self, task: Task, plan: FillPlan, read: ReadTopic) -> None:
+    def __init__(self, task: Task, plan: FillPlan, read: ReadTopic, open_scratch: OpenScratch) -> None:
         self._operators = task.operators
         self._task = task
         self._plan = plan
-        self._unfinished: set[Step] = set()
         self._read = read
-        self._new = {
-            step
-            for step, each in task.operators.items()
-            if step.topic in plan.added and isinstance(each, StatefulOperator) and each.store.is_empty()
-        }
+        self._open_scratch = open_scratch
+        self._work = dict(_work_of(task, plan))
+        """What is left to do, in the order of the steps."""
+        self._stale: set[Step] = set()
+        """The steps that keep the earlier form of some rows. The next start compares their rows again."""
+        self._taken = Counter[Step]()
         time = max((each.time for each in task.sources), default=NO_TIME)
         self._time = task.context.environment.now_ms() if time == NO_TIME else time
         """The timestamp of the results, since stored rows have none."""
 
-    def run(self) -> None:
+    def run(self) -> Generator[int]:
+        """Do the work in small parts. After each, yield about how many bytes it holds in memory until the
+        next commit, which the caller may make then.
+        """
         with self._task.filling():
-            self._fill_steps()
+            self._record()
+            for step, work in list(self._work.items()):
+                self._task.context.retries.discard(step.topic)
+                yield from self._fill(step, work)
+                self._report(step, work)
+                del self._work[step]
+                self._record()
 
-    def _fill_steps(self) -> None:
-        for step, operator in self._operators.items():
-            if not self._needs_filling(step):
-                continue
-            match operator:
-                case SourceTable():
-                    self._fill_table(operator)
-                case TableLookup():
-                    self._fill_lookup(operator)
-                case TableJoin():
-                    self._fill_table_join(operator)
-                case Subscriptions():
-                    table = TableRows(step.inputs[0], self._operators)
-                    self._send(table, self._differing(table, operator, operator.store.peek), operator)
-                case GroupRows():
-                    self._fill_groups(operator)
-                case Results():
-                    self._fill_left_rows(operator)
-        if joins := [step for step in self._operators if step.topic in self._plan.digests]:
-            digests = [self._plan.digests[step.topic] for step in joins if step not in self._unfinished]
-            self._task.set_digests([self._plan.digest_format, *digests])
+    def _fill(self, step: Step, work: Work) -> Iterator[int]:
+        match operator := self._operators[step]:
+            case SourceTable():
+                yield from self._fill_table(operator)
+            case GroupRows():
+                yield from self._fill_groups(operator, work)
+            case TableLookup():
+                yield from self._fill_lookup(operator, work)
+            case TableJoin():
+                yield from self._fill_table_join(operator, work)
+            case Subscriptions():
+                yield from self._fill_right_rows(operator, work)
+            case Results():
+                yield from self._fill_left_rows(operator, work)
 
-    def _needs_filling(self, step: Step) -> bool:
-        if step.topic not in self._plan.computed and self._new.isdisjoint(step.upstream()):
-            return False
-        committed = self._committed_digests(step)
-        return not committed or any(self._plan.digests.get(step.topic) not in each for each in committed)
-
-    def _committed_digests(self, step: Step) -> list[list[str]]:
-        found = (self._task.committed_digests.get(each, []) for each in step.upstream(within_task=True))
-        return [each for each in found if self._plan.digest_format in each]
+    def _record(self) -> None:
+        plan, steps = self._plan, self._operators
+        unfinished = self._stale | {step for step, work in self._work.items() if work.copies}
+        digests = [
+            plan.digests[it.topic] for it in steps if it.topic in plan.digests and it not in unfinished
+        ]
+        code = {short_name(step.topic): found for step in steps if (found := plan.code(step))}
+        work = {short_name(step.topic): each for step, each in self._work.items()}
+        self._task.set_digests(
+            [plan.digest_format, *digests] if digests or unfinished or code else [], code, work
+        )
+        context, left = self._task.context, self._work.items()
+        context.unfilled = {step for step, each in left if each.copies >= Copies.OUTDATED}
+        context.unwritten = {step for step, each in left if each.rewrite is Rewrite.DELETIONS}
 
     def _differing(
-        self, table: TableRows, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None]
+        self, table: TableRows, keys: Iterable[bytes], copy_of: Callable[[bytes], bytes | None]
     ) -> Rows:
-        if join.step in self._new:
-            return table.differing(join, copy_of, Copies.NONE)
-        has_changed = self._committed_digests(join.step) or not self._new.isdisjoint(table.step.upstream())
-        rows = table.differing(join, copy_of, Copies.OUTDATED if has_changed else Copies.UNKNOWN)
+        rows = table.differing(keys, copy_of)
+        self._taken[table.join.step] += len(rows)
         if table.has_stale_copies:
-            self._unfinished.add(join.step)
+            self._stale.add(table.join.step)
         return rows
 
-    def _fill_table(self, table: SourceTable) -> None:
+    def _fill_table(self, table: SourceTable) -> Iterator[int]:
         for batch, keys in replay(self._source_of(table), self._read, reports_errors=True):
-            for key, data in zip(keys, table.raw_values(batch, 0) or (), strict=True):
+            values = table.raw_values(batch, 0) or ()
+            for key, data in zip(keys, values, strict=True):
                 table.store.put(key, data)
+            yield size_of(values)
 
-    def _fill_groups(self, groups: GroupRows) -> None:
-        table = TableRows(groups.step.inputs[0], self._operators)
-        remaining = table.keys(groups)
-        while keys := list(islice(remaining, 1_000)):
+    def _fill_groups(self, groups: GroupRows, work: Work) -> Iterator[int]:
+        table = TableRows(groups.step.inputs[0], groups, max(work.copies, Copies.OUTDATED))
+        for chunk in chunks(keys_of(table)):
+            keys = [key for key, _ in table.known(chunk)]
             for index, error in regroup(table, groups, keys, self._time).items():
-                key = keys[index]
-                if groups.step in self._new or isinstance(error, SchemaRegistryError):
-                    record = Columns([groups.step.key.decode(key)], [table.table.store.peek(key)], [0])
-                    groups.fail(record, 0, error)
-                else:
-                    self._unfinished.add(groups.step)
-                    warn_of_failure(groups, "keeps the earlier form of rows that now fail", key, error)
+                table.fail(keys[index], error, has_copy=True)
+            yield size_of(map(groups.store.peek, keys))
+        if table.has_stale_copies:
+            self._stale.add(groups.step)
 
     # --- joins of a stream with a table ---
 
-    def _fill_lookup(self, join: TableLookup) -> None:
-        table, history = TableRows(join.step.inputs[1], self._operators), join.history
-        is_new = join.step in self._new
-        rows = self._differing(table, join, history.newest_row)
-        join.placement.check_records(rows, 1)
-        changed: set[bytes] = set()
+    def _fill_lookup(self, join: TableLookup, work: Work) -> Iterator[int]:
+        table, is_new = TableRows(join.step.inputs[1], join, work.copies), work.copies is Copies.NONE
         if is_new:
             join.watermark_dated = NO_TIME
-        if isinstance(table.table, SourceTable) and not join.step.config.is_latest and (rows or is_new):
-            changed, dated = self._replay_versions(join, table, rows)
-            # A table need not be sorted by time, so its stored row may be any of the key's versions.
-            rows = {
-                key: row
-                for key, row in rows.items()
-                if key not in dated and not any(table.are_equal(row, it) for _, it in history.versions(key))
+
+        def differing() -> Iterator[Rows]:
+            for keys in chunks(keys_of(table)):
+                # A new join that was interrupted may have only some versions of a row.
+                rows = self._differing(
+                    table, keys, (lambda _key: None) if is_new else join.history.newest_row
+                )
+                join.placement.check_records(rows, 1)
+                yield rows
+
+        if isinstance(table.table, SourceTable) and not join.step.config.is_latest:
+            records = replay(self._source_of(table.table), self._read, reports_errors=False)
+            with self._open_scratch(TopicPartition(join.step.topic, join.context.partition)) as notes:
+                yield from VersionFiller(join, table, notes, is_new=is_new).fill(differing(), records)
+            return
+        for rows in differing():
+            for key, row in rows.items():
+                join.history.replace_newest(key, row)
+            yield size_of(rows.values())
+
+    # --- joins of two tables by key ---
+
+    def _fill_table_join(self, join: TableJoin, work: Work) -> Iterator[int]:
+        tables = [TableRows(each, join, work.copies) for each in join.step.inputs]
+        reach = self._paths_to_sinks(self._plan.new_sinks[join.step.topic])
+        for keys in chunks(keys_of(*tables, with_copies=bool(work.rewrite or work.retries))):
+            sides = [
+                self._differing(table, keys, partial(join.row, side)) for side, table in enumerate(tables)
+            ]
+            pairs = {
+                key: [rows[key] if key in rows else join.row(side, key) for side, rows in enumerate(sides)]
+                for key in keys
+                if work.rewrite
+                or key in sides[0]
+                or key in sides[1]
+                or (work.retries and join.is_pending(key))
             }
-        for key, row in rows.items():
-            history.replace_newest(key, row)
-        self._report(join, len(changed | rows.keys()))
-
-    def _replay_versions(
-        self, join: TableLookup, table: TableRows, rows: Rows
-    ) -> tuple[set[bytes], set[bytes]]:
-        """Take the versions of `rows`, or of all in a new join, from the topic, which has their times.
-        Return the keys that have changed, and those whose newest version was in the topic.
-        """
-        history, source = join.history, self._source_of(table.table)
-        known = {key: found[-1][0] for key in rows if (found := history.versions(key))}
-        changed, dated = set[bytes](), set[bytes]()
-        for read, read_keys in replay(source, self._read, reports_errors=False):
-            wanted = [index for index, key in enumerate(read_keys) if key in rows or join.step in self._new]
-            batch, keys = read.take(wanted), [read_keys[index] for index in wanted]
-            records = zip(keys, table.table.raw_values(batch, 0) or (), strict=True)
-            values = [table.version(join, key, data, rows) for key, data in records]
-            missing = []
-            for index, (key, row, time) in enumerate(zip(keys, values, batch.row_times(), strict=True)):
-                if key in known:
-                    if history.replace(key, time, row):
-                        changed.add(key)
-                    if time == known[key]:
-                        dated.add(key)
-                else:
-                    missing.append(index)
-            if added := [keys[index] for index in missing]:
-                join.add_versions(batch.with_values(values).take(missing), added)
-                join.finish()
-                changed.update(added)
-                dated.update(added)
-        return changed, dated
-
-    # --- joins of two tables ---
-
-    def _fill_table_join(self, join: TableJoin) -> None:
-        sides = [
-            self._differing(TableRows(each, self._operators), join, partial(join.row, side))
-            for side, each in enumerate(join.step.inputs)
-        ]
-        if keys := list(sides[0] | sides[1]):
-            pairs = [[rows.get(key, join.row(side, key)) for side, rows in enumerate(sides)] for key in keys]
-            reach = self._paths_to_sinks(
-                self._plan.new_sinks[join.step.topic] if join.step in self._new else ()
-            )
-            decoded = list(map(join.step.key.decode, keys))
-            join.replace_pairs(Columns(decoded, pairs, [self._time] * len(keys), reach=reach))
-        self._report(join, len(keys))
+            decoded = list(map(join.step.key.decode, pairs))
+            batch = Columns(decoded, list(pairs.values()), [self._time] * len(pairs))
+            if work.copies is Copies.NONE:
+                join.replace_pairs(replace(batch, reach=reach))
+            else:
+                join.correct(batch, work.rewrite)
+            yield size_of(row for pair in pairs.values() for row in pair)
 
     def _paths_to_sinks(self, new_sinks: Collection[str]) -> set[Step]:
         """Return the steps that lead to `new_sinks` or to the topics of tables, where a repeated row does no
@@ -209,31 +190,73 @@ class Filler:
                 reached.add(step)
         return reached
 
-    def _fill_left_rows(self, join: Results) -> None:
-        references = operator_of(self._operators, join.step.inputs[0], ForeignKeys)
-        table, is_new = TableRows(references.step.inputs[0], self._operators), join.step in self._new
-        rows = self._differing(table, join, join.left_row)
-        if not is_new:  # A row for which `on` fails has no copy, and has been reported.
-            absent = [key for key in rows if join.left_row(key) is None]
-            _, errors = map_column(references.foreign_key_of, [rows[key] for key in absent])
-            for index in errors:
-                del rows[absent[index]]
-        self._send(table, rows, references)
+    # --- foreign-key joins ---
 
-    def _send(self, table: TableRows, rows: Rows, join: StatefulOperator) -> None:
-        if rows:
-            batch = table.as_batch(rows, self._time)
-            join.receive(join.call_for_rows(skipping_none(table.step.value.decode), batch, batch.values), 0)
-        self._report(join, len(rows))
+    def _fill_right_rows(self, join: Subscriptions, work: Work) -> Iterator[int]:
+        table = TableRows(join.step.inputs[0], join, work.copies)
+        for keys in chunks(keys_of(table)):
+            rows = self._differing(table, keys, join.store.peek)
+            join.replace_rows(rows, outdated=table.skipped)
+            if rows and not work.resends:
+                work = self._work[join.step] = replace(work, resends=True)
+                self._record()
+            yield size_of(rows.values())
+        # Even an unchanged row is sent, so that its subscribers learn which version has computed it.
+        for subscriptions in chunks(join.subscriptions() if work.resends else ()):
+            yield size_of(each.right for each in join.resend(subscriptions, self._time))
+
+    def _fill_left_rows(self, join: Results, work: Work) -> Iterator[int]:
+        references = operator_of(self._operators, join.step.inputs[0], ForeignKeys)
+        table, is_new = TableRows(references.step.inputs[0], join, work.copies), work.copies is Copies.NONE
+        reviews = bool(work.rewrite or work.retries or work.copies is Copies.OUTDATED)
+        checks_keys = work.rewrite is Rewrite.DELETIONS  # `on` may have changed.
+        whole = TableRows(table.step, join, Copies.OUTDATED) if checks_keys else table
+        if work.copies is Copies.OUTDATED:
+            join.expect_versions()
+        for keys in chunks(keys_of(whole, with_copies=reviews)):
+            copies = {key: join.left_row(key) for key in keys}
+            rows = self._differing(table, keys, copies.get)
+            if checks_keys and work.copies is Copies.CURRENT:
+                rows = self._differing(whole, [key for key in keys if copies[key] is None], copies.get)
+            if not is_new:
+                _drop_reported(rows, copies, references)
+            if checks_keys:
+                rows = {key: row for key, row in copies.items() if references.has_moved(key, row)} | rows
+            if rows:
+                batch = replace(table.as_batch(rows, self._time), correction=None if is_new else Correction())
+                decode = skipping_none(table.step.value.decode)
+                references.receive(references.call_for_rows(decode, batch, batch.values), 0)
+                if batch.correction is not None and batch.correction.failed:
+                    self._stale.add(join.step)
+            reviewed = join.review(keys, work.rewrite, self._time) if reviews else []
+            yield size_of(rows.values()) + size_of(it for row in reviewed for it in (row.left, row.right))
 
     def _source_of(self, table: StatefulOperator) -> Source:
         return operator_of(self._operators, table.step.inputs[0], Source)
 
-    def _report(self, join: StatefulOperator, rows: int) -> None:
-        if rows:
-            (_logger.info if join.step in self._new else _logger.warning)(
+    def _report(self, step: Step, work: Work) -> None:
+        if self._taken[step]:
+            (_logger.info if work.copies is Copies.NONE else _logger.warning)(
                 "step '%s' has taken %d new or changed rows from its tables in partition %d",
-                join.step.name,
-                rows,
-                join.context.partition,
+                step.name,
+                self._taken[step],
+                self._task.context.partition,
             )
+
+
+def _work_of(task: Task, plan: FillPlan) -> Iterator[tuple[Step, Work]]:
+    stateful = [each for each in task.operators.values() if isinstance(each, StatefulOperator)]
+    new = {each.step for each in stateful if each.step.topic in plan.added and each.store.is_empty()}
+    for step in (each.step for each in stateful):
+        committed = [task.resumed[it] for it in step.upstream(within_task=True) if it in task.resumed]
+        is_filled = step.role is Role.TABLE or step.topic in plan.digests
+        if is_filled and (work := plan.work(step, committed, new)) != Work():
+            yield step, work
+
+
+def _drop_reported(rows: Rows, copies: Rows, references: ForeignKeys) -> None:
+    """Drop the rows that have no copy because `on` fails for them. They have met the error policy."""
+    absent = [key for key in rows if copies[key] is None]
+    _, errors = map_column(references.foreign_key_of, [rows[key] for key in absent])
+    for index in errors:
+        del rows[absent[index]]

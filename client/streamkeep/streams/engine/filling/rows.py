@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from enum import Enum, auto
+from itertools import islice
 from typing import Any, TypeVar
 
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.engine.columns import Columns, Origin
+from streamkeep.streams.engine.filling.work import Copies
+from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.stateless import MapRows
@@ -18,21 +20,37 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
 T = TypeVar("T", bound=Operator)
+Item = TypeVar("Item")
 
 Rows = dict[bytes, bytes | None]
 """Rows by key, in the form in which a join stores them."""
 
 _NO_OFFSET = -1
+_CHUNK_ROWS = 200
+_ROW_OVERHEAD_BYTES = 200
 _logger = get_logger(__name__)
 
 
-class Copies(Enum):
-    """Which program has computed the rows that a join has."""
+def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:
+    remaining = iter(items)
+    while chunk := list(islice(remaining, _CHUNK_ROWS)):
+        yield chunk
 
-    NONE = auto()
-    OUTDATED = auto()
-    UNKNOWN = auto()
-    """Its offsets do not say. Calling the functions again could change a correct program's results."""
+
+def size_of(rows: Iterable[bytes | None]) -> int:
+    return sum(len(row or b"") + _ROW_OVERHEAD_BYTES for row in rows)
+
+
+def keys_of(*tables: TableRows, with_copies: bool = False) -> Iterator[bytes]:
+    """Yield once each key that a join must compare with these tables, and `with_copies` all that it has."""
+    compared = [each for each in tables if each.is_compared]
+    stores = [each.table.store for each in compared]
+    if with_copies or any(each.table.step.role is not Role.TABLE for each in compared):
+        stores.append(tables[0].join.store)
+    for number, store in enumerate(stores):
+        for key in store.all_keys():
+            if not key.startswith(RESERVED) and not any(each.has(key) for each in stores[:number]):
+                yield key
 
 
 def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -> T:
@@ -41,55 +59,60 @@ def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -
     return operator
 
 
-def warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
+def _warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
     if join.context.environment.may_warn(outcome, join.step.name):
         _logger.warning("step '%s' %s, such as that of key %r: %r", join.step.name, outcome, key, error)
 
 
 class TableRows:
-    """The rows of the table that `step` emits, as today's program computes them."""
+    """The rows of the table that `step` emits, as today's program computes them for `join`."""
 
-    def __init__(self, step: Step, operators: Mapping[Step, Operator]) -> None:
+    def __init__(self, step: Step, join: StatefulOperator, copies: Copies) -> None:
         self.step = step
-        self.table = operator_of(operators, underlying_table(step), StatefulOperator)
+        self.join = join
+        self._copies = copies
+        self.table = operator_of(join.context.operators, underlying_table(step), StatefulOperator)
         self.is_raw = step.role is Role.TABLE
         """Whether joins store the rows as their producers wrote them."""
         self.derivations: list[Step] = []
         """The `map` and `filter` steps between the stored table and `step`, in their order."""
         self.has_stale_copies = False
+        self.skipped: list[bytes] = []
+        """The keys of the latest chunk whose rows could not be computed."""
         while step is not self.table.step:
             if step.operator is MapRows:
                 self.derivations.insert(0, step)
             step = step.inputs[0]
+        self.is_compared = copies is not Copies.CURRENT
+        if copies is Copies.UNKNOWN:
+            self._warn_of_unknown(join)
+            self.is_compared = not self._is_joined and all(it.action == "filter" for it in self.derivations)
 
-    def differing(
-        self, join: StatefulOperator, copy_of: Callable[[bytes], bytes | None], copies: Copies
-    ) -> Rows:
+    def differing(self, keys: Iterable[bytes], copy_of: Callable[[bytes], bytes | None]) -> Rows:
         """Return the rows whose copies in `join` are missing or outdated. A row that fails meets the error
         policy in a new join. Elsewhere its copy stays, so that a passing failure deletes nothing.
         """
         rows: Rows = {}
-        if copies is Copies.UNKNOWN:
-            self._warn_of_unknown(join)
-            if self._is_joined or any(each.action != "filter" for each in self.derivations):
-                return rows
-        for key in self.keys(join):
-            copy, stored = copy_of(key), self.table.store.peek(key)
+        copies = self._copies
+        for key, stored in self.known(keys):
+            copy = copy_of(key)
             try:
                 # A filter changes no row, so a new field shows without a call.
                 if copies is Copies.UNKNOWN and (copy is None or self.are_equal(self._row(stored, ()), copy)):
                     continue
                 if not self.are_equal(row := self._row(stored, self.derivations), copy):
                     rows[key] = row
-            except SchemaRegistryError:
-                raise
             except Exception as error:
-                if copies is Copies.NONE:
-                    join.fail(Columns([self.step.key.decode(key)], [stored], [0]), 0, error)
-                else:
-                    self.has_stale_copies |= copy is not None
-                    warn_of_failure(join, "keeps the earlier form of rows that now fail", key, error)
+                self.fail(key, error, has_copy=copy is not None)
         return rows
+
+    def fail(self, key: bytes, error: Exception, *, has_copy: bool) -> None:
+        if self._copies is Copies.NONE or isinstance(error, SchemaRegistryError):
+            self.join.fail(Columns([self.step.key.decode(key)], [self.table.store.peek(key)], [0]), 0, error)
+        else:
+            self.skipped.append(key)
+            self.has_stale_copies |= has_copy
+            _warn_of_failure(self.join, "keeps the earlier form of rows that now fail", key, error)
 
     def value(self, key: bytes) -> Any:
         """Return a row's decoded value, or None."""
@@ -99,7 +122,7 @@ class TableRows:
             value = step.config(value)
         return value
 
-    def version(self, join: StatefulOperator, key: bytes, data: bytes | None, rows: Rows) -> bytes | None:
+    def version(self, key: bytes, data: bytes | None, rows: Rows) -> bytes | None:
         """Return the row for a record of the table's topic. `rows` is the result of `differing`."""
         if data == self.table.store.peek(key):
             return rows.get(key)
@@ -108,7 +131,7 @@ class TableRows:
         except SchemaRegistryError:
             raise
         except Exception as error:
-            warn_of_failure(join, "lacks the earlier versions of rows that fail", key, error)
+            _warn_of_failure(self.join, "lacks the earlier versions of rows that fail", key, error)
             return None
 
     @property
@@ -145,12 +168,17 @@ class TableRows:
         origin = Origin(changelog, [_NO_OFFSET] * len(keys), keys, values, self.step.value.decode)
         return Columns(list(map(self.step.key.decode, keys)), values, [time] * len(keys), origin=origin)
 
-    def keys(self, join: StatefulOperator) -> Iterator[bytes]:
-        keys = self.table.store.all_keys()
-        # A source table that was filled again lacks the rows that retention has deleted, but they still hold.
-        if self.table.step.role is not Role.TABLE:
-            keys += join.store.all_keys()
-        return (key for key in dict.fromkeys(keys) if not key.startswith(RESERVED))
+    def known(self, keys: Iterable[bytes]) -> Iterator[tuple[bytes, Any]]:
+        """Yield the table's state for those of the keys whose rows it knows now."""
+        self.skipped = []
+        for key in keys if self.is_compared else ():
+            stored = self.table.store.peek(key)
+            if isinstance(self.table, Results) and stored is not None and stored.awaits_result():
+                self.table.send_when_settled(key)
+                self.skipped.append(key)
+            # A source table that was filled again lacks the rows that retention has deleted. They still hold.
+            elif stored is not None or self.table.step.role is not Role.TABLE:
+                yield key, stored
 
     def _row(self, stored: bytes | None, derivations: Iterable[Step]) -> bytes | None:
         if stored is None or self.is_raw:

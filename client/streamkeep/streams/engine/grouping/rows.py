@@ -50,7 +50,14 @@ class GroupRows(StatefulOperator):
         contributions, errors = self.contributions(batch.values)
         for index in sorted(errors):
             self.fail(batch, index, errors[index])
+        if batch.correction is not None:
+            for index in errors:
+                contributions[index] = self.store.peek(keys[index])
         self.replace(keys, contributions, batch.times)
+
+    def try_row(self, _key: bytes, value: Any, _side: int) -> None:
+        for error in self.contributions([value])[1].values():
+            raise error
 
     def contributions(self, rows: Sequence[Any]) -> tuple[list[bytes | None], Errors]:
         """Return the rows' contributions in their stored form, and the errors by index. A row has none if it

@@ -119,9 +119,14 @@ class Store:
         """Like `get`, but without caching the value, for a scan of the whole store."""
         return self._changed[key] if key in self._changed else self.committed(key)
 
-    def all_keys(self) -> list[bytes]:
-        """Return the keys that are stored or have changed. Some may repeat, or have been deleted."""
-        return [*self.backend, *self._changed]
+    def all_keys(self) -> Iterator[bytes]:
+        """Yield each key once. A store on disk may be committed meanwhile."""
+        changed = dict.fromkeys(self._changed)
+        yield from filter(self.has, changed)
+        yield from (key for key in self.backend if key not in changed)
+
+    def has(self, key: bytes) -> bool:
+        return (self._changed[key] if key in self._changed else self.backend.get(key)) is not None
 
     def is_empty(self) -> bool:
         return not self._changed and next(iter(self.backend), None) is None

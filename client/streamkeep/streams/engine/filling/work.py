@@ -1,0 +1,133 @@
+"""Decides what a change of the program requires of a step, from the digests in its task's offsets.
+
+A starting task and `streams check` both use it, so what is announced is what happens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from enum import IntEnum
+from typing import NamedTuple, Protocol
+from zlib import crc32
+
+from msgspec import Struct
+
+from streamkeep.streams.engine.corrections import Rewrite
+from streamkeep.streams.engine.step import Step
+
+
+class Copies(IntEnum):
+    """Which program has computed the rows that a step has copied from its tables. The values are stored."""
+
+    CURRENT = 0
+    UNKNOWN = 1
+    """Its offsets do not say. Calling the functions again could change a correct program's results."""
+    OUTDATED = 2
+    NONE = 3
+    """The step is new."""
+
+
+class Work(Struct, array_like=True, frozen=True):
+    """What a step must do before its task's first record. It is committed until it is done."""
+
+    copies: Copies = Copies.CURRENT
+    rewrite: Rewrite = Rewrite.NOBODY
+    """Who needs all results of a join of tables again."""
+    resends: bool = False
+    """Whether a foreign-key join must send its right rows to their subscribers again."""
+    retries: bool = False
+    """Whether a join of tables may have rows whose results are pending."""
+
+    def plus(self, other: Work) -> Work:
+        # A step without its digest counts as outdated, unless it was interrupted while it was unknown.
+        copies = other.copies if other.copies is Copies.UNKNOWN else max(self.copies, other.copies)
+        rewrite = max(self.rewrite, other.rewrite)
+        return Work(copies, rewrite, self.resends or other.resends, self.retries or other.retries)
+
+
+class Code(Struct, array_like=True, frozen=True, omit_defaults=True):
+    """Digests of the code that makes a table's results from its stored rows, or a join's right rows."""
+
+    functions: str
+    types: str = ""
+    sinks: dict[str, str] = {}
+    """The steps between the table and each of its output topics, by the topic's `short_name`."""
+
+    def changed_sinks(self, earlier: Code) -> list[str]:
+        return [name for name, digest in self.sinks.items() if earlier.sinks.get(name, digest) != digest]
+
+
+class Committed(Protocol):
+    """The part of an offset's metadata that describes the program."""
+
+    digests: list[str]
+    code: dict[str, Code]
+    work: dict[str, Work]
+    retries: list[str]
+
+
+class FillPlan(NamedTuple):
+    """What earlier deployments imply for the steps, which are given by their changelog topics."""
+
+    added: Collection[str]
+    """The steps that were added or reset after the application's first start."""
+    computed: Collection[str]
+    """The joins that may have rows which the program has computed, and might now compute differently."""
+    new_sinks: Mapping[str, Collection[str]]
+    """The output topics that were added together with each step."""
+    digests: Mapping[str, str]
+    """For each join, a hash that changes with its tables' functions and types, and with each reset."""
+    digest_format: str
+    """The Python version, which is committed with the digests. Only those of one version can be compared."""
+    results: Mapping[str, Code]
+    """The code of each join of tables, and of each other table that is written to a topic."""
+    right_versions: Mapping[str, str]
+    """For the steps of each foreign-key join, the digest of the code that computes its right rows."""
+    versioned: Collection[str]
+    """The tables in `results` whose code includes a `version=`."""
+
+    def code(self, step: Step) -> Code | None:
+        return Code(self.right_versions[step.topic]) if step.has_subscribers else self.results.get(step.topic)
+
+    def earlier_code(self, step: Step, committed: Sequence[Committed]) -> list[Code]:
+        """Return the step's committed code. An input that the program did not read for a while may differ."""
+        name = short_name(step.topic)
+        return [it.code[name] for it in committed if self.digest_format in it.digests and name in it.code]
+
+    def work(self, step: Step, committed: Sequence[Committed], new: Collection[Step]) -> Work:
+        """`committed` came with the offsets of the step's inputs. `new` are the added, empty steps."""
+        name = short_name(step.topic)
+        comparable = [each.digests for each in committed if self.digest_format in each.digests]
+        has_changed = any(self.digests.get(step.topic) not in each for each in comparable)
+        copies = Copies.CURRENT
+        if has_changed or not comparable:
+            if step in new:
+                return Work(Copies.NONE)
+            if any(each in new for each in step.upstream()):
+                copies = Copies.OUTDATED
+            elif step.topic in self.computed:
+                copies = Copies.OUTDATED if has_changed else Copies.UNKNOWN
+        earlier = self.earlier_code(step, committed)
+        rewrite, resends = Rewrite.NOBODY, False
+        if step.has_subscribers:
+            differs = any(each != self.code(step) for each in earlier)
+            resends = differs if earlier else copies is not Copies.CURRENT
+        elif step.joins_tables and earlier:
+            rewrite = max(_rewrite(self.results[step.topic], each) for each in earlier)
+        elif step.joins_tables and (has_changed or (comparable and step.topic in self.versioned)):
+            rewrite = Rewrite.DELETIONS  # An earlier release has not recorded the join's own functions.
+        work = Work(copies, rewrite, resends, retries=any(name in each.retries for each in committed))
+        for each in committed:
+            work = work.plus(each.work.get(name, Work()))
+        return work
+
+
+def short_name(topic: str) -> str:
+    """Return what stands for a topic in an offset's metadata, which has only 4 KiB."""
+    return f"{crc32(topic.encode()):08x}"
+
+
+def _rewrite(code: Code, earlier: Code) -> Rewrite:
+    if code.functions != earlier.functions or code.changed_sinks(earlier):
+        return Rewrite.DELETIONS
+    return Rewrite.NOBODY if code.types == earlier.types else Rewrite.TABLES

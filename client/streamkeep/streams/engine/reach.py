@@ -1,0 +1,62 @@
+"""Decides which steps after `changes()` get a result that changed code has altered.
+
+Such a result is no event: its row has passed before, so a step that adds records up would count it twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from streamkeep.streams.engine.step import ACCUMULATING, Role, Step
+
+
+def has_foreign_key_join(table: Step) -> bool:
+    """Return whether the rows of `table` come from a foreign-key join, directly or through other joins."""
+    is_derived = table.role in (Role.STATELESS, Role.TABLE_JOIN)
+    return table.role is Role.FOREIGN_KEY or (is_derived and any(map(has_foreign_key_join, table.inputs)))
+
+
+def readers_of(step: Step, steps: Collection[Step]) -> list[Step]:
+    """Return the steps that receive the output of `step`, also as the stream of a topic that it writes."""
+    if step.role is Role.SINK:
+        return [it for it in steps if it.role is Role.SOURCE and it.topic == step.topic and not it.is_table]
+    return [each for each in steps if step in each.inputs]
+
+
+def reach_of(stream: Step, steps: Collection[Step], *, has_row_keys: bool = True) -> set[Step]:
+    """Return the steps after `stream` that may get an altered result.
+
+    A `process` with the row's own key gets it, because only that can take the earlier result back. A topic or
+    a buffer stores it as an ordinary record, and so gets it only if nothing after it adds records up.
+    """
+    reach = set()
+    for step in readers_of(stream, steps):
+        if step.role in ACCUMULATING:
+            if step.role is Role.PROCESS and has_row_keys:
+                reach.add(step)
+        elif step.role in (Role.SEND, Role.ORDER, Role.SINK):
+            later = set(_until_accumulated(step, steps, set()))
+            if all(each.role not in ACCUMULATING for each in later):
+                reach |= later
+        else:
+            later = reach_of(step, steps, has_row_keys=has_row_keys and step.role is not Role.REKEY)
+            if later or not readers_of(step, steps):
+                reach |= {step, *later}
+    return reach
+
+
+def left_out(changes: Step, steps: Collection[Step], reach: Collection[Step]) -> list[str]:
+    """Name the outputs, final steps and accumulating steps after `changes` that are not in `reach`."""
+    return [
+        f"topic '{step.topic}'" if step.role is Role.SINK and step.topic else f"step '{step.label}'"
+        for step in _until_accumulated(changes, steps, set())
+        if step not in reach and (step.role in (*ACCUMULATING, Role.SINK) or not readers_of(step, steps))
+    ]
+
+
+def _until_accumulated(step: Step, steps: Collection[Step], seen: set[Step]) -> Iterator[Step]:
+    if step not in seen:
+        seen.add(step)
+        yield step
+        for reader in () if step.role in ACCUMULATING else readers_of(step, steps):
+            yield from _until_accumulated(reader, steps, seen)

@@ -1,0 +1,81 @@
+"""Describes what changed functions and types do to the stored rows and the results of an application."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from streamkeep.streams.engine.filling.work import Committed, Copies, FillPlan, Work, short_name
+from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of
+from streamkeep.streams.engine.stateless import TableChanges
+from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.topology.about import About
+from streamkeep.streams.topology.changes import Change
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.topic_partition import TopicPartition
+
+
+def describe_code_changes(
+    layout: Layout, stored: About, plan: FillPlan, offsets: Mapping[TopicPartition, Committed]
+) -> list[Change]:
+    """`offsets` has the metadata of the application's committed offsets."""
+    steps, changes = layout.graph.steps, list[Change]()
+    new = {each for each in steps if each.role in STATEFUL and each.topic not in stored.internal}
+    for step in (each for each in steps if each.role in STATEFUL and each not in new):
+        topics = {each.topic for each in step.upstream(within_task=True)}
+        committed = [each for name, each in offsets.items() if name.topic in topics]
+        if not committed:
+            continue
+        work = plan.work(step, committed, new) if step.topic in plan.digests else Work()
+        earlier = plan.earlier_code(step, committed)
+        if work.copies is Copies.OUTDATED or work.rewrite:
+            changes += _recomputed(step, work, steps)
+        elif step.joins_tables and not earlier:
+            changes.append(_unknown(step))
+        if not step.joins_tables and (code := plan.results.get(step.topic)):
+            changes += _kept_rows(steps, {name for each in earlier for name in code.changed_sinks(each)})
+    return list(dict.fromkeys(changes))
+
+
+def _recomputed(step: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:
+    name = f"step '{step.name}'"
+    if step.role is Role.LOOKUP:
+        text = f"{name} recomputes the rows of its table; the records that it has joined keep their results"
+        yield Change(text, is_exact=False)
+    elif step.joins_tables:
+        yield Change(f"{name} has changed, so it recomputes its results and corrects the tables after it")
+        for each in steps:
+            if each.operator is TableChanges and underlying_table(each) is step:
+                yield from _streams(each, work, steps)
+    elif step.role is not Role.FOREIGN_KEY:
+        yield Change(f"{name} has changed, so it recomputes its rows")
+
+
+def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:
+    passes_altered = has_foreign_key_join(changes) and work.copies is Copies.OUTDATED
+    unreached = left_out(changes, steps, reach_of(changes, steps) if passes_altered else ())
+    for name in left_out(changes, steps, ()):
+        if name in unreached:
+            text = f"{name} does not get the recomputed results of '{changes.name}', apart from deleted "
+            text += "and new rows" if passes_altered else "rows"
+        else:
+            text = f"{name} gets an update for each result of '{changes.name}' that a recomputed row changes"
+            text += ", but not for those that only the join's own code changes" if work.rewrite else ""
+        yield Change(text, is_exact=False)
+
+
+def _unknown(join: Step) -> Change:
+    return Change(
+        f"step '{join.name}' keeps its results, because its offsets do not record its function yet; if that "
+        "has changed, give the join a new version= in the next deployment",
+        is_exact=False,
+    )
+
+
+def _kept_rows(steps: Collection[Step], sinks: Collection[str]) -> Iterator[Change]:
+    for step in steps:
+        if step.role is Role.SINK and short_name(step.topic) in sinks:
+            yield Change(
+                f"the steps that write topic '{step.topic}' have changed, but each row stays as it is "
+                "until its next update; to rewrite all, reset the application",
+                is_exact=False,
+            )

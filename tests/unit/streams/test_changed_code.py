@@ -1,0 +1,200 @@
+"""Changed code corrects tables, and repeats no event."""
+
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+
+from streamkeep.streams import App, Process, total, tumbling
+from tests.support.streams.rolling import Rolling
+
+for_both_joins = pytest.mark.parametrize("by_key", [True, False])
+
+
+@dataclass
+class Difference(Process):
+    before: int = 0
+
+    def on_record(self, price):
+        yield (price or 0) - self.before
+        self.before = price or 0
+
+
+def shop(app, *, by_key=False, note="", factor=1, least=0, fee=0, field="rate", shown=1):
+    orders = app.table("orders", key=str, value=dict).filter(lambda it: it["n"] >= least)
+    orders = orders.map(lambda it: it | {"n": it["n"] * factor, "note": note})
+    rates = app.table("rates", key=str, value=int).map(lambda rate: {field: rate})
+    on = None if by_key else lambda it: it["rate"]
+    sales = orders.join(rates, lambda it, rate: [it["n"] // rate[field] + fee, it["note"]], on=on, name="j")
+    prices = sales.map(lambda it: it[0])
+    prices.map(lambda it: it * shown).to("prices")
+    changes = prices.changes()
+    changes.to("events")
+    changes.process(Difference, name="difference").key_by(lambda _: "all").agg(n=total()).to("balance")
+    everything = changes.filter(bool).key_by(lambda _: "all")
+    everything.count(name="sold").to("sold")
+    everything.window(tumbling("1h"), emit="updates").count(name="hourly").map(lambda it: it.value).to(
+        "hourly"
+    )
+    changes.filter(bool).to("loop")
+    app.stream("loop", key=str, value=int).key_by(lambda _: "all").count(name="looped").to("looped")
+
+
+def started(errors="stop", **choices):
+    app = Rolling(partial(shop, **choices), errors=errors)
+    app.send("rates", a=1, d=1)
+    app.send("orders", a={"n": 10, "rate": "d"}, d={"n": 20, "rate": "a"})
+    del app.run.topics["events"]
+    return app
+
+
+def counts(app):
+    return {app.rows(each)["all"] for each in ("sold", "hourly", "looped")}
+
+
+def tasks_of(app, topic):
+    return [number for number, spec in enumerate(app.specs) if any(it.topic == topic for it in spec.inputs)]
+
+
+@for_both_joins
+def test_an_unchanged_result_is_not_passed_on(by_key):
+    app = started(by_key=by_key)
+    app.deploy(partial(shop, by_key=by_key, note="new"))
+    assert not app.records("events") and len(app.records("prices")) == 2 and counts(app) == {2}
+
+
+@for_both_joins
+def test_an_altered_result_reaches_tables_and_no_aggregate_of_a_stream(by_key, caplog):
+    app, new = started(by_key=by_key), partial(shop, by_key=by_key, factor=2)
+    announced = "\n".join(app.check(new))
+    app.deploy(new)
+    assert app.rows("prices") == {"a": 20, "d": 40} and counts(app) == {2}
+    assert app.rows("events") == ({} if by_key else app.rows("prices"))
+    assert app.rows("balance")["all"] == {"n": 30 if by_key else 60}
+    for text in (announced, caplog.text):
+        assert all(f"'{each}' does not get" in text for each in ("sold", "hourly", "looped"))
+        assert all((f"'{each}' does not get" in text) == by_key for each in ("events", "difference"))
+    assert not app.check(new)
+
+
+@for_both_joins
+def test_a_deletion_passes_and_its_rollback_is_not_counted_again(by_key):
+    app = started(by_key=by_key)
+    app.deploy(partial(shop, by_key=by_key, least=15))
+    assert app.rows("balance")["all"] == {"n": 20}
+    app.deploy(partial(shop, by_key=by_key))
+    assert app.records("events") == [("a", None), ("a", 10)]
+    assert app.rows("balance")["all"] == {"n": 30} and counts(app) == {2}
+
+
+@for_both_joins
+def test_a_withdrawn_row_leaves_no_state_once_it_is_deleted(by_key):
+    app = started(by_key=by_key)
+    app.deploy(partial(shop, by_key=by_key, least=99))
+    for topic in ("orders", "rates"):
+        app.send(topic, a=None, d=None)
+    assert not any(rows for name, rows in app.run._backends.items() if name.topic.startswith("app.j."))
+
+
+def test_a_row_that_a_wider_filter_admits_to_a_foreign_key_join_is_counted():
+    app = started(least=15)
+    app.deploy(shop)
+    assert app.records("events") == [("a", 10)] and counts(app) == {2}
+
+
+@for_both_joins
+@pytest.mark.parametrize(("change", "prices"), [({"fee": 1}, [11, 21]), ({"shown": 2}, [20, 40])])
+def test_a_changed_function_of_or_after_a_join_rewrites_only_tables(by_key, change, prices):
+    app, new = started(by_key=by_key), partial(shop, by_key=by_key, **change)
+    assert "recomputes its results" in app.check(new)[0]
+    app.deploy(new)
+    assert sorted(app.rows("prices").values()) == prices and not app.records("events") and counts(app) == {2}
+
+
+def test_a_change_of_both_sides_gives_one_correction():
+    app = started()
+    app.deploy(partial(shop, factor=2, field="divisor"))
+    assert sorted(app.records("events")) == [("a", 20), ("d", 40)]
+
+
+@pytest.mark.parametrize("order", [("orders", "rates"), ("rates", "orders")])
+def test_an_update_that_meets_another_version_waits_and_is_counted_once(order):
+    app, new = started(errors="dead"), partial(shop, field="divisor")
+    app.deploy(new, tasks_of(app, order[0]))
+    app.send("orders", b={"n": 5, "rate": "a"}, c={"n": 5, "rate": "zero"})
+    app.send("rates", zero=0)
+    assert app.rows("prices") == {"a": 10, "d": 20} and not app.run.topics["dead"]
+    app.deploy(new, tasks_of(app, order[1]))
+    assert app.rows("prices") == {"a": 10, "b": 5, "d": 20} and counts(app) == {3}
+    assert list(app.rows("dead")) == ["c"]
+
+
+def test_processes_with_different_constants_do_not_wait_for_each_other():
+    def version(app, host):
+        rates = app.table("rates", key=str, value=int).map(lambda it: [it, host])
+        app.table("orders", key=str, value=int).join(rates, lambda _, it: [it[0], host], on=chr).to("out")
+
+    app = Rolling(partial(version, host=1))
+    app.send("rates", a=7)
+    app.send("orders", a=97)
+    app.deploy(partial(version, host=2), tasks_of(app, "orders"))
+    app.send("orders", b=97)
+    assert app.rows("out") == {"a": [7, 2], "b": [7, 2]}
+
+
+@for_both_joins
+@pytest.mark.parametrize("step", ["table", "filter", "map", "join", "after"])
+def test_a_version_declares_a_change_that_is_not_in_the_code(by_key, step):
+    outside = {"rate": 1}
+
+    def program(app, version):
+        given = {step: version}.get
+        rows = app.table("rates", key=str, value=int, version=given("table"))
+        rows = rows.filter(bool, version=given("filter")).map(abs, version=given("map"))
+        if step in ("table", "filter", "map", "join"):
+            rows = rows.map(lambda _: outside["rate"])
+        joined = app.table("orders", key=str, value=int).join(
+            rows, min, on=None if by_key else chr, version=given("join")
+        )
+        joined.map(lambda it: outside["rate"] if step == "after" else it, version=given("after")).to("out")
+
+    app = Rolling(partial(program, version=None))
+    app.send("rates", a=1)
+    app.send("orders", a=97)
+    for version, rate in ((None, 1), (0, 3), (0, 3), ("2027-01", 5)):
+        outside["rate"] += 1
+        app.deploy(partial(program, version=version))
+        assert app.rows("out") == {"a": rate}
+
+
+def test_a_version_is_a_number_or_a_string():
+    with pytest.raises(TypeError, match="version="):
+        App("a").table("rows", key=str, value=int).map(abs, version=object())
+
+
+@for_both_joins
+def test_a_result_that_fails_stays_and_only_it_is_tried_again_at_the_next_start(by_key, caplog):
+    service = {97: 1, 100: 1}
+
+    def program(app, fee):
+        orders, rates = (app.table(each, key=str, value=int) for each in ("orders", "rates"))
+        orders.join(rates, lambda it, _: service[it] + fee, on=None if by_key else chr).to("out")
+
+    app = Rolling(partial(program, fee=0))
+    for topic in ("rates", "orders"):
+        app.send(topic, a=97, d=100)
+    del service[97]
+    app.deploy(partial(program, fee=1))
+    assert app.rows("out") == {"a": 1, "d": 2} and "keeps the earlier result" in caplog.text
+    service[97] = 1
+    app.deploy(partial(program, fee=1))
+    assert app.records("out")[2:] == [("d", 2), ("a", 2)]
+
+
+def test_a_changed_map_without_a_join_is_announced():
+    def program(app, factor):
+        app.table("rows", key=str, value=int).map(lambda it: it * factor).to("out")
+
+    app = Rolling(partial(program, factor=1))
+    assert not app.check(partial(program, factor=1))
+    assert "topic 'out' have changed" in app.check(partial(program, factor=2))[0]
