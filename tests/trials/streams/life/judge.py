@@ -110,9 +110,10 @@ class Judge:
             FROM orders o ASOF LEFT JOIN customers c ON customer = key AND o.time >= c.time
             WHERE id >= {self.first} AND ({how == "left_join"} OR tier >= {least_tier})"""
 
-    def _located_query(self, how, least_tier, **_):
+    def _located_query(self, how, least_tier, fee, **_):
         return f"""
-            SELECT c.key, {{customer: struct_pack(region, tier), region: if(tax IS NULL, NULL, {{tax: tax}})}}
+            SELECT c.key, {{fee: {fee}, customer: struct_pack(region, tier),
+                region: if(tax IS NULL, NULL, {{tax: tax}})}}
             FROM (FROM customers {NEWEST}) c LEFT JOIN (FROM regions {NEWEST}) r ON region = r.key
             WHERE tier >= {least_tier} AND ({how == "left_join"} OR tax IS NOT NULL)"""
 

@@ -26,7 +26,12 @@ AGGREGATES = [("n",), ("n", "spent"), ("most", "n", "spent")]
 OF_GROUPS = {each.__name__: each for each in (count, count_distinct, least, mean, most, total)}
 CHOICES = {
     "joined": {"how": ["join", "left_join"], "least_tier": [0, 2], "factor": [1, 10, 100]},
-    "located": {"how": ["join", "left_join"], "least_tier": [0, 2]},
+    "located": {
+        "how": ["join", "left_join"],
+        "least_tier": [0, 2],
+        "field": ["", "land", "zone"],
+        "fee": [0, 5],
+    },
     "grouped": {
         "rows": ["customers", "taxed"],
         "by": ["region", "tier"],
@@ -136,10 +141,18 @@ class Program:
 
         return self._service.after("joined", getattr(self._orders, how)(table, merge, name="joined"))
 
-    def _located(self, how, least_tier):
+    def _located(self, how, least_tier, field, fee):
+        """A `map` puts the region into `field`, so `merge` fails on another version's rows."""
+
+        def merge(customer, row):
+            return {"customer": customer, "region": row[field] if field and row else row, "fee": fee}
+
+        regions = self._regions
+        if field:
+            regions = regions.map(lambda region: {field: {"tax": region.tax}})
         return getattr(self._of_tier(least_tier), how)(
-            self._regions,
-            lambda customer, region: {"customer": customer, "region": region},
+            regions,
+            merge,
             on=lambda customer: customer.region,
             name="located",
         )

@@ -5,6 +5,7 @@ import random
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from logging.handlers import BufferingHandler
 from unittest.mock import patch
 
@@ -27,10 +28,18 @@ EVENTS = (
     "slow_down",
     "be_flaky",
     "copy_again",
+    "roll_out",
 )
 PATIENCE_S = 60
 PAUSE_MS = 600_000
 """More than the clock can add to event time during a pause."""
+
+
+def _wait_until(condition):
+    deadline_s = time.perf_counter() + PATIENCE_S
+    while not condition():
+        assert time.perf_counter() < deadline_s, "the application has stalled"
+        time.sleep(0.02)
 
 
 class Story:
@@ -130,6 +139,25 @@ class Story:
         assert not self._shop.new_results("grouped")
         self._end_chapter()
 
+    def roll_out(self):
+        """A changed `map`, `filter` and join function run beside the old ones while the tables change."""
+        old = self._version.get("located") or program.random_feature("located", self._rng)
+        self._version = self._version | {"located": old | {"field": "land"}}
+        self._chapter()
+        with ExitStack() as old_instance:
+            old_app = old_instance.enter_context(self._instance())
+            new = old | {"field": "zone", "fee": 5 - old["fee"], "least_tier": 2 - old["least_tier"]}
+            self._version = self._version | {"located": new}
+            if "grouped" in self._version:
+                self._version["grouped"] = self._version["grouped"] | {"least_tier": new["least_tier"]}
+            with self._instance() as new_app:
+                before = old_app.metrics().read + new_app.metrics().read
+                self._shop.trade()
+                _wait_until(lambda: old_app.metrics().read + new_app.metrics().read >= before + 60)
+                old_instance.close()
+        assert self._run(Service())
+        self._end_chapter()
+
     def slow_down(self):
         """Two instances share the work."""
         self._shop.trade()
@@ -169,6 +197,20 @@ class Story:
         if forecast.exit_code != bool(advice):
             self._wrong_forecasts.append(forecast.output)
         self._end_chapter()
+
+    @contextmanager
+    def _instance(self):
+        """Run the current version, and enter the block once it has a task."""
+        self.diary.append(f"  run {self._version} without an end")
+        app = self._app(Service(), idle_after="1h")
+        with ThreadPoolExecutor(1) as thread:
+            running = thread.submit(app.run, self._bootstrap)
+            try:
+                _wait_until(lambda: running.done() or app.metrics().tasks)
+                yield app
+            finally:
+                app.stop()
+                running.result()
 
     def _service(self, **options):
         places = tuple(self._rng.sample(["orders", "orders", "joined", "visits", "windows"], 3))
