@@ -1,5 +1,7 @@
 """A table's aggregate equals that of a fresh run after it is added, changed or reset."""
 
+from functools import partial
+
 import pytest
 
 from streamkeep.streams import ProcessingError, StateError, count, most, total, tumbling
@@ -30,14 +32,29 @@ def grouped(table="source", by=parity, least=0, key=str, **aggregates):
 
 
 @pytest.mark.parametrize("table", TABLES)
-def test_an_added_aggregate_is_filled_from_the_stored_rows(shop, table):
+def test_an_added_aggregate_is_filled_from_the_stored_rows_before_it_answers(shop, table, caplog):
     shop.send("orders", a=1, b=2, c=3, d=4)
     shop.run(TABLES[table])
     shop.trim("orders")
-    shop.run(grouped(table, sum=total()))
-    assert final_table(shop.read()) == {"odd": {"sum": 4}, "even": {"sum": 6}}
+    with shop.running(grouped(table, sum=total())) as groups:
+        assert dict(groups.items()) == {"odd": {"sum": 4}, "even": {"sum": 6}}
     shop.send("orders", a=1, b=2, c=3, d=4)
     assert shop.run(grouped(table, sum=total())).written == 0
+    assert "from now on" not in caplog.text
+
+
+def test_a_version_applies_a_change_that_the_code_does_not_show(shop):
+    rates = {}
+
+    def program(shop, version):
+        groups = shop.table("orders").group_by(parity, version=version)
+        groups.agg(sum=total(lambda row: row * rates["euro"])).to(shop.out)
+
+    shop.send("orders", a=1)
+    for rate, version in [(2, 1), (3, 1), (4, 2)]:
+        rates.update(euro=rate)
+        shop.run(partial(program, version=version))
+    assert shop.read() == [("odd", {"sum": 2}), ("odd", {"sum": 4})]
 
 
 def test_changed_functions_and_added_aggregates_apply_to_all_rows(shop):

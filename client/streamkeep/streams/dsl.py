@@ -508,15 +508,21 @@ class Table(Generic[K, V]):
         return self._join(other, Join("left_join", merge), on, value, name, version=version_text(version))
 
     @overload
-    def group_by(self, function: Callable[[V], str | None]) -> Groups[str, V]: ...
+    def group_by(
+        self, function: Callable[[V], str | None], *, version: int | str | None = None
+    ) -> Groups[str, V]: ...
     @overload
-    def group_by(self, function: Callable[[V], L | None], *, key: Format[L]) -> Groups[L, V]: ...
-    def group_by(self, function: Callable[[V], Any], *, key: Any = str) -> Groups[Any, V]:
+    def group_by(
+        self, function: Callable[[V], L | None], *, key: Format[L], version: int | str | None = None
+    ) -> Groups[L, V]: ...
+    def group_by(
+        self, function: Callable[[V], Any], *, key: Any = str, version: int | str | None = None
+    ) -> Groups[Any, V]:
         """Group the rows by the key that `function` returns, like SQL's GROUP BY. As in Kafka Streams, a row
-        for which it returns None is in no group.
+        for which it returns None is in no group. With another `version`, all rows are aggregated again.
         """
         _check_step(function, "group_by")
-        return Groups(self._graph, self._partitioned(), function, key_codec(key))
+        return Groups(self._graph, self._partitioned(), function, key_codec(key), version_text(version))
 
     def with_headers(self, function: Callable[[Record[K, V | None]], HeadersArgument]) -> Table[K, V]:
         """Like `Stream.with_headers`, for the table's updates. The value of a deletion is None."""
@@ -643,11 +649,14 @@ class Table(Generic[K, V]):
 class Groups(Generic[K, V]):
     """A table's rows, grouped by `Table.group_by`."""
 
-    def __init__(self, graph: Graph, table: Step, by: Callable[[V], K | None], key: Codec) -> None:
+    def __init__(
+        self, graph: Graph, table: Step, by: Callable[[V], K | None], key: Codec, version: str
+    ) -> None:
         self._graph = graph
         self._table = table
         self._by = by
         self._key = key
+        self._version = version
 
     def agg(self, *, name: str = "", **aggregates: Aggregate[V]) -> Table[K, dict[str, Any]]:
         """Return a table with a dict of aggregates over the present rows of each group. It takes `count`,
@@ -658,7 +667,7 @@ class Groups(Generic[K, V]):
         """
         check_step_name(name)
         grouping = Grouping(name or f"{self._table.name}.group_by.agg", self._by, self._key, aggregates)
-        step = add_table_aggregate(self._graph, self._table, grouping)
+        step = add_table_aggregate(self._graph, self._table, grouping, self._version)
         return Table(self._graph, step, stored_in(step.topic, grouping.stored_result), (step.topic,))
 
 

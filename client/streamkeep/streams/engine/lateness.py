@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.recounts import recount_warning, recounted_windows
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.engine.windows.corrections import recount_warning, recounted_windows
 from streamkeep.streams.windows import WindowSpec
 from streamkeep_common.client_log import get_logger
 

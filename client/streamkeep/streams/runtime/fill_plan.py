@@ -39,7 +39,8 @@ def plan_filling(graph: Graph, about: About) -> FillPlan:
         {topic: each.new_sinks for topic, each in about.internal.items()},
         digests,
         BYTECODE,
-        {step.topic: code for step, sinks in paths.items() if (code := _code(step, sinks))},
+        {step.topic: code for step, sinks in paths.items() if (code := _code(step, sinks))}
+        | _group_codes(graph, about),
         _right_versions(graph),
         {
             step.topic
@@ -76,6 +77,17 @@ def _code(table: Step, paths: list[list[Step]]) -> Code | None:
     types = [part for codec in (*codecs, table.value) for part in _format(codec)]
     types += [each.version for each in table.upstream() if each.role is Role.TABLE]
     return Code(code_digest([*functions, *_version(table)]), code_digest(types), sinks)
+
+
+def _group_codes(graph: Graph, about: About) -> dict[str, Code]:
+    """Identify each table aggregate's columns and last reset. Queries wait until every task has committed
+    this, so it leaves out the functions, which can differ between running processes.
+    """
+    return {
+        step.topic: Code("", code_digest([*step.config.traits, about.added.get(step.topic)]))
+        for step in graph.steps
+        if step.operator is GroupRows
+    }
 
 
 def _right_versions(graph: Graph) -> dict[str, str]:

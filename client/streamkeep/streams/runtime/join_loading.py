@@ -11,10 +11,12 @@ from collections.abc import Mapping, Sequence
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
+from streamkeep.streams.engine.filling.work import FillPlan, short_name
 from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.grouping.results import GroupResults
+from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.step import Role, Step
-from streamkeep.streams.engine.task import metadata_of
+from streamkeep.streams.engine.task import OffsetMetadata, metadata_of
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
@@ -31,12 +33,24 @@ class JoinLoader:
     """`bounds` are the offsets at which a bounded run stops reading its sources."""
 
     def __init__(
-        self, client: Client, member: Member, layout: Layout, bounds: Mapping[TopicPartition, int]
+        self,
+        client: Client,
+        member: Member,
+        layout: Layout,
+        plan: FillPlan,
+        bounds: Mapping[TopicPartition, int],
     ) -> None:
         self._client = client
         self._member = member
         self._layout = layout
         self._bounds = bounds
+        self._awaited = [
+            (reader.topic, short_name(step.topic), plan.code(step))
+            for step in layout.graph.steps
+            if step.operator is GroupRows
+            for reader in step.upstream(within_task=True)
+        ]
+        """What the offsets of an input have once its task has begun to fill a table's aggregate."""
 
     async def wait_for(self, join: Step) -> None:
         feeding = set(join.upstream())
@@ -47,6 +61,12 @@ class JoinLoader:
         await self._wait_until_processed(receivers)
         for stage in (tables, *([each] for each in receivers)):
             await self._wait_until_processed(stage)
+
+    def _is_filled(self, topic: str, committed: OffsetMetadata) -> bool:
+        has_begun = all(
+            committed.code.get(name) == code for read, name, code in self._awaited if read == topic
+        )
+        return has_begun and not committed.work
 
     async def _wait_until_processed(self, readers: Sequence[Step]) -> None:
         """Wait until the group has committed all that the topics of these steps hold now."""
@@ -62,7 +82,9 @@ class JoinLoader:
                 ends = {
                     each: ends[each]
                     for each, at in committed.items()
-                    if at is None or at.offset < ends[each] or metadata_of(at).work
+                    if at is None
+                    or at.offset < ends[each]
+                    or not self._is_filled(each.topic, metadata_of(at))
                 }
                 if not ends:
                     return

@@ -107,7 +107,9 @@ class Readiness:
         if self.is_joining or not self._is_settled:
             return dict.fromkeys(self._topics, "it is waiting for its tasks")
         pending = {self._tables[each.topic]: f"it is loading {each}" for each in self._loading}
-        pending |= {topic: f"it is loading the join in '{topic}'" for topic in sorted(self.loading_joins)}
+        pending |= {
+            topic: f"it is loading the join or aggregate in '{topic}'" for topic in sorted(self.loading_joins)
+        }
         for spec in self._restoring:
             reason = f"it is restoring the task for {spec.inputs[0]}"
             pending |= dict.fromkeys(["", *(each.topic for each in spec.changelogs)], reason)

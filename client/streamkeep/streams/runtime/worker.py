@@ -116,7 +116,13 @@ class Worker:
         """Join the group, and begin to watch the inputs and the loading of the foreign-key joins."""
         await self.session.start()
         self._watching = start_task(watch_inputs(self.session.client, self.layout))
-        loader = JoinLoader(self.session.client, self.session.member, self.layout, self._ends or {})
+        loader = JoinLoader(
+            self.session.client,
+            self.session.member,
+            self.layout,
+            self.session.deployment.fill_plan,
+            self._ends or {},
+        )
         if table_sinks(self.layout.graph):
             self.finding_stale = start_task(self._stale_results.find(loader))
         for join in repartitioned_tables(self.layout):

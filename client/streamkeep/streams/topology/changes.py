@@ -6,8 +6,8 @@ from collections.abc import Container, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from streamkeep.streams.engine.recounts import recount_warning, recounted_windows
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
-from streamkeep.streams.engine.windows.corrections import recount_warning, recounted_windows
 from streamkeep.streams.topology.about import (
     About,
     InternalTopic,
@@ -42,7 +42,7 @@ def describe_changes(
             Change("it starts for the first time, and reads its inputs from the beginning"),
             *_recounts(layout),
         ]
-    changes = list(_topic_changes(stored, current))
+    changes = list(_topic_changes(layout, stored, current))
     changes += _undone(stored, current)
     changes += _recounts(layout)
     is_reset = stored.reprocessing is not None and stored.reprocessing.is_pending
@@ -109,12 +109,20 @@ def _recounts(layout: Layout) -> Iterator[Change]:
                 yield Change(recount_warning(step, each), is_exact=False)
 
 
-def _topic_changes(stored: About, current: About) -> Iterator[Change]:
+def _filled_outputs(layout: Layout, stored: About) -> Iterator[str]:
+    """Yield the output topics of the new aggregates of tables, which get every group."""
+    for sink in (each for each in layout.graph.steps if each.role is Role.SINK and each.is_table):
+        table = underlying_table(sink.inputs[0])
+        if table.role is Role.GROUP and table.topic not in stored.internal:
+            yield sink.topic
+
+
+def _topic_changes(layout: Layout, stored: About, current: About) -> Iterator[Change]:
     for topic in sorted(set(current.sources) - set(stored.sources)):
         yield Change(f"the new input '{topic}' is read from its beginning, or from where it was last left")
     for topic in sorted(set(stored.sources) - set(current.sources)):
         yield Change(f"topic '{topic}' is no longer read")
-    for topic in sorted(set(current.sinks) - set(stored.sinks)):
+    for topic in sorted(set(current.sinks) - {*stored.sinks, *_filled_outputs(layout, stored)}):
         yield Change(f"the new output '{topic}' gets the results from now on", is_exact=False)
     for topic in sorted(set(stored.sinks) - set(current.sinks)):
         yield Change(f"topic '{topic}' is no longer written")

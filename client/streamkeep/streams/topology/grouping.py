@@ -14,13 +14,12 @@ from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.topology.graph import Graph
 
 
-def add_table_aggregate(graph: Graph, table: Step, grouping: Grouping) -> Step:
+def add_table_aggregate(graph: Graph, table: Step, grouping: Grouping, version: str) -> Step:
     """Add an aggregate of a table's rows, and return the step whose output is the table of the groups."""
     name, messages = grouping.name, msgpack_codec(GroupChange)
     rows = Step(Role.GROUP, "group_by", f"{name}.rows", (table,), table.key, messages, GroupRows, grouping)
-    changes = graph.stateless(
-        graph.add(rows), "changes", Operator, None, role=Role.REKEY, key=key_codec(bytes)
-    )
+    rows = graph.add(replace(rows, version=version))
+    changes = graph.stateless(rows, "changes", Operator, None, role=Role.REKEY, key=key_codec(bytes))
     value = codec_of(dict[str, Any])
     results = Step(Role.GROUP, "agg", name, (changes,), grouping.key, value, GroupResults, grouping)
     return graph.add(replace(results, traits=grouping.traits, is_table=True))

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from streamkeep.streams.engine.inputs import Receiver
 from streamkeep.streams.engine.ordering import InOrder, WaitForTable
+from streamkeep.streams.engine.recounts import rolled_up_window
 from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
-from streamkeep.streams.engine.windows.corrections import rolled_up_window
 from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.options import internal_topic

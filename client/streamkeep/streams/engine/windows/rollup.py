@@ -10,12 +10,12 @@ from typing import Any
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.recounts import rolled_up_window
 from streamkeep.streams.engine.reducers import MismatchError
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
-from streamkeep.streams.engine.windows.corrections import rolled_up_window
 from streamkeep.streams.engine.windows.windowing import FixedWindows, once_per_record
 from streamkeep.streams.times import NO_TIME
 from streamkeep_common.client_log import get_logger
