@@ -225,8 +225,11 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "group {{ $labels.group }} is {{ $value | humanize }} records behind in {{ $labels.topic }}, and the lag is growing"}
+  # The timers of periodic jobs wait for long, in a topic that has no tombstones to lose.
   - alert: StreamkeepGroupNearRetention
-    expr: max by (namespace, group, topic) (streamkeep_group_retention_used_ratio) > 0.5
+    expr: >-
+      max by (namespace, group, topic) (streamkeep_group_retention_used_ratio) > 0.5
+      unless on (namespace, group) label_replace(streamkeep_queue_at_limit, "group", "$1.schedules", "queue", "(.*)")
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "records of {{ $labels.topic }} that {{ $labels.group }} has not read have used {{ $value | humanizePercentage }} of their retention"}

@@ -6,6 +6,8 @@ from datetime import timedelta
 
 import pytest
 
+from streamctl.cluster import Cluster
+from streamctl.reports.health import check_health
 from streamkeep import Schedule
 from streamkeep.errors import InvalidRequestError
 from streamkeep.queues.scheduler import CHECK_S
@@ -219,10 +221,13 @@ def test_a_worker_whose_clock_is_a_day_ahead_uses_up_no_ticks(monkeypatch, caplo
     on_cluster(story)
 
 
-def test_a_tick_that_is_years_ahead_leaves_a_waiting_timer():
+def test_a_tick_that_is_years_ahead_leaves_a_waiting_timer_that_health_does_not_report():
     async def story(world):
         async with world.working(ignore, schedules=[Schedule("rare", cron="0 0 * 2 1#5", time_zone="UTC")]):
-            await asyncio.sleep(3)
+            await world.admin.alter_topic_settings(TIMERS, set={"delete_retention_ms": "10s"})
+            await asyncio.sleep(70)
+            found = await check_health(Cluster(world.client, world.admin, pytest.fail))
+            assert [each for each in found if each.name in ("q", TIMERS)] == []
             info = await world.admin.describe_queue(TIMERS)
         assert (info.waiting, info.active, info.dead) == (1, 0, 0)
 

@@ -307,3 +307,15 @@ def test_backups_that_never_succeed_fire_after_a_day_although_the_brokers_restar
     never, once = "0x600 stale _x20 0x1200", "0x600 36000x1200"
     scenarios = [after("25h", never), after("27h", never, "BackupMissing"), after("27h", once)]
     check(tmp_path, scenarios, alerts=BACKUP_ALERTS)
+
+
+def test_the_timer_of_a_periodic_job_is_not_near_retention(tmp_path):
+    ratio = f'streamkeep_group_retention_used_ratio{{{LABELS}, group="q.schedules", topic="t"}}'
+
+    def beside(queue):
+        return cluster() | {
+            ratio: f"1x{MINUTES}",
+            f'streamkeep_queue_at_limit{{{LABELS}, queue="{queue}"}}': f"0x{MINUTES}",
+        }
+
+    check(tmp_path, [only_firing(beside("q")), only_firing(beside("other"), "GroupNearRetention")])

@@ -22,7 +22,7 @@ from streamkeep_common.errors import AuthenticationFailedError, AuthorizationFai
 from streamkeep_common.image.features import RETAIN_FOR_FEATURE_LEVEL
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.settings.broker import BROKER_SETTINGS
-from streamkeep_common.topics import INTERNAL_PREFIX, PROVISIONAL_METADATA
+from streamkeep_common.topics import INTERNAL_PREFIX, PROVISIONAL_METADATA, SCHEDULES_SUFFIX
 from streamkeep_common.unread_ages import find_ages
 
 if TYPE_CHECKING:
@@ -99,6 +99,10 @@ async def _readers(cluster: Cluster, policies: Mapping[str, Policy], *, only_nam
         found |= {
             (it.name, it.policy.topic): it for it in _of_queue(info, _kind(listed[info.queue]), policies)
         }
+    # The timers of periodic jobs wait for long, in a topic that has no tombstones to lose.
+    for timers in (name + SCHEDULES_SUFFIX for name in queues):
+        if timers in policies and not (policies[timers].named or "retention_ms" in policies[timers].ages_ms):
+            found.pop((timers, timers), None)
     for policy in policies.values():
         for name in policy.named:
             kind = _kind(listed[name]) if name in listed else ""
