@@ -198,3 +198,12 @@ def test_a_changed_map_without_a_join_is_announced():
     app = Rolling(partial(program, factor=1))
     assert not app.check(partial(program, factor=1))
     assert "topic 'out' have changed" in app.check(partial(program, factor=2))[0]
+
+
+def test_the_readers_of_corrected_groups_are_announced():
+    def program(app, factor):
+        rows = app.table("rows", key=str, value=int).map(lambda it: it * factor)
+        rows.group_by(str).agg(n=total()).changes().to("out")
+
+    announced = Rolling(partial(program, factor=1)).check(partial(program, factor=2))
+    assert "topic 'out' gets an update for each group" in announced[-1]

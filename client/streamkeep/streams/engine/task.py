@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Context, Environment, Phase, Write
-from streamkeep.streams.engine.filling.work import Code, Work, short_name
+from streamkeep.streams.engine.fill_work import Code, Work, short_name
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.map_async import MapAsync

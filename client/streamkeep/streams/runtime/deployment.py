@@ -11,7 +11,7 @@ from streamkeep._topics.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.member import Member
 from streamkeep.streams.engine.context import Write
-from streamkeep.streams.engine.filling.work import FillPlan
+from streamkeep.streams.engine.fill_work import FillPlan
 from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.key_checks import key_offset
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation

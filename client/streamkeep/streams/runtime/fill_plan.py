@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from streamkeep._program.code_digest import BYTECODE, code_digest
 from streamkeep.streams.codecs import Codec
-from streamkeep.streams.engine.filling.work import Code, FillPlan, short_name
+from streamkeep.streams.engine.fill_work import Code, FillPlan, short_name
 from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.stateless import MapRows
 from streamkeep.streams.engine.step import TABLES, Role, Step, underlying_table

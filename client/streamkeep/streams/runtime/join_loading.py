@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from streamkeep._cluster.client import Client
 from streamkeep.consumer.member import Member
 from streamkeep.offsets import confirmed_ends
-from streamkeep.streams.engine.filling.work import FillPlan, short_name
+from streamkeep.streams.engine.fill_work import FillPlan, short_name
 from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.grouping.results import GroupResults
 from streamkeep.streams.engine.grouping.rows import GroupRows

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from streamkeep.streams.engine.filling.work import Committed, Copies, FillPlan, Work, short_name
+from streamkeep.streams.engine.fill_work import Committed, Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of
 from streamkeep.streams.engine.stateless import TableChanges
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
@@ -48,6 +48,11 @@ def _recomputed(step: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
                 yield from _streams(each, work, steps)
     elif step.role is not Role.FOREIGN_KEY:
         yield Change(f"{name} has changed, so it recomputes its rows")
+        for each in steps:
+            if each.operator is TableChanges and underlying_table(each).config is step.config:
+                for reader in left_out(each, steps, ()):
+                    text = f"{reader} gets an update for each group of '{each.name}' that this changes"
+                    yield Change(text, is_exact=False)
 
 
 def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:

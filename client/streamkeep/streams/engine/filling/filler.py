@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Correction, map_column
 from streamkeep.streams.engine.corrections import Rewrite
+from streamkeep.streams.engine.fill_work import Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.filling.groups import regroup
 from streamkeep.streams.engine.filling.lookups import VersionFiller
 from streamkeep.streams.engine.filling.replay import ReadTopic, replay
 from streamkeep.streams.engine.filling.rows import Rows, TableRows, chunks, keys_of, operator_of, size_of
-from streamkeep.streams.engine.filling.work import Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.foreign_keys import ForeignKeys, Results, Subscriptions
 from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.inputs import Source

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.engine.columns import Columns, Origin
-from streamkeep.streams.engine.filling.work import Copies
+from streamkeep.streams.engine.fill_work import Copies
 from streamkeep.streams.engine.foreign_keys import Results
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.state.history import RESERVED
