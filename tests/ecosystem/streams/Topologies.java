@@ -79,6 +79,10 @@ public class Topologies {
         return value % (KEYS + 2) > KEYS ? null : "k" + value % (KEYS + 2);
     }
 
+    static String group(String key, Long value) {
+        return FLUSH.equals(key) || value == 0 ? null : foreignKey(value);
+    }
+
     static Duration ms(JsonNode node, String name) {
         return Duration.ofMillis(node.get(name).asLong());
     }
@@ -126,7 +130,7 @@ public class Topologies {
             case "map" -> table.mapValues(value -> value + 1);
             case "group_by" -> aggregate(
                 node.get("kind").asText(),
-                table.groupBy((key, value) -> KeyValue.pair(FLUSH.equals(key) ? null : foreignKey(value), value)));
+                table.groupBy((key, value) -> KeyValue.pair(group(key, value), value)));
             case "changes" -> table.toStream().filter((key, value) -> value != null);
             default -> node.path("on").asBoolean()
                 ? isLeft ? table.leftJoin(other, on, Topologies::mix) : table.join(other, on, Topologies::mix)

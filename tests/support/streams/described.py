@@ -58,6 +58,11 @@ def foreign_key(value):
     return None if number > KEYS else f"k{number}"
 
 
+def group_of(value):
+    """0 is in no group: Kafka Streams subtracts an aggregate's initial value, although it never was a row."""
+    return foreign_key(value) if value.number else None
+
+
 def fold(state, value):
     """Depends on the order of the values, and sometimes deletes the key."""
     return None if value.number % 11 == 0 else (state * 31 + value.number) % 1009
@@ -144,7 +149,7 @@ def _summed(grouped, name):
 
 
 def _grouped(table, kind, name):
-    groups = table.group_by(foreign_key).agg(name=name, it=OF_GROUPS[kind](lambda value: value.number))
+    groups = table.group_by(group_of).agg(name=name, it=OF_GROUPS[kind](lambda value: value.number))
     return groups.map(lambda row: amount(row["it"]), value=Amount)
 
 
