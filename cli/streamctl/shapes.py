@@ -198,6 +198,7 @@ _PARTITION_TIER: Shape = {
     "uploaded_bytes": "number",
     **dict.fromkeys(("start_offset", "local_start_offset", "high_watermark"), "number?"),
     **dict.fromkeys(("local_bytes", "pending_bytes", "overdue_ms"), "number?"),
+    **dict.fromkeys(("fullest_replica", "fullest_replica_bytes"), "number?"),
 }
 
 _VERSION: dict[str, Shape] = {
@@ -390,6 +391,7 @@ _BACKUP: Shape = {
     **dict.fromkeys(("time_ms", "size_bytes"), "number"),
     "expires_ms": "number?",
     "is_partial": "flag",
+    "unerased_topics": ["text"],
     **{key: ["text"] for key in ("topics", "groups", "warnings")},
 }
 _BACKUP_SHAPES: Mapping[str, Shape] = {

@@ -27,7 +27,7 @@ async def test_health_and_the_metric_report_corruption_that_a_read_has_found(tmp
                 await anext(consumer.records(until={("orders", 0): 8}))
 
         code, printed = await ask(cluster, "cluster", "health")
-        assert code == 0 and "1 damaged log cannot be read in full (orders:0)" in printed, printed
+        assert code == 10 and "1 damaged log cannot be read in full (orders:0)" in printed, printed
         url = f"http://{cluster.brokers[1].ready['metrics']}/metrics"
         with await asyncio.to_thread(urllib.request.urlopen, url) as page:
             assert b"streamkeep_damaged_logs 1.0" in page.read()

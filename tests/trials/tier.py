@@ -107,6 +107,7 @@ class Trial:
         await self.tiered.uploaded(TOPIC)
         limit = LOCAL_BYTES // PARTITIONS + 2 * MIB
         found = await self.tiered.until(TOPIC, lambda each: each.local_bytes <= limit, 60)
+        await self.tiered.until(TOPIC, lambda each: each.fullest_replica_bytes <= limit + 2 * MIB, 60)
         assert all(each.local_start_offset > each.start_offset == 0 for each in found), found
         local, uploaded = sum(each.local_bytes for each in found), sum(each.uploaded_bytes for each in found)
         print(

@@ -35,6 +35,7 @@ from streamkeep_broker.replication.replica_trouble import Damage
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.replication.runner import Following, ReplicaRunner
 from streamkeep_broker.replication.strays import remove_strays
+from streamkeep_broker.replication.unreadable_logs import UnreadableLogs
 from streamkeep_broker.tier.tiers import Tiers
 from streamkeep_common.errors import (
     InvalidSettingError,
@@ -83,6 +84,7 @@ class Partitions:
         self._replica_lag_ms = replica_lag_ms
         self._following = following
         self._reports = reports
+        self.unreadable = UnreadableLogs(logs, clock)
         self._on_isr_due = on_isr_due
         call_soon = partial(call_soon_watched, on_failure=on_failure)
         self._cycle = CommitCycle(call_soon=call_soon, stamp_ms=logs.retention_clock.stamp_ms)
@@ -286,6 +288,11 @@ class Partitions:
                 self._runner.keep_incomplete(hosted.log)
         return partition
 
+    def _found_corrupt(self, partition: Partition) -> None:
+        self._reports.damaged(partition)
+        self.unreadable.add(partition.log)
+        partition.was_corrupt = True
+
     def _make_partition(self, log: PartitionLog) -> Partition:
         partition = Partition(
             log,
@@ -296,7 +303,7 @@ class Partitions:
             replica_lag_ms=self._replica_lag_ms,
         )
         partition.on_isr_due = self._on_isr_due
-        partition.on_damaged = self._reports.damaged
+        partition.on_damaged = self._found_corrupt
         partition.on_truncated = self.reconsider
         partition.on_leadership = self.on_leadership
         return partition

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Container
 
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager
@@ -19,9 +19,16 @@ from streamkeep_proto.v1.broker_pb2 import (
 class LogDirsService:
     """Describes the broker's log directories and the partition replicas in them."""
 
-    def __init__(self, *, logs: LogManager, corrupt: Callable[[], Collection[PartitionLog]] = set) -> None:
+    def __init__(
+        self,
+        *,
+        logs: LogManager,
+        corrupt: Callable[[], Collection[PartitionLog]] = set,
+        unreadable: Container[PartitionLog] = (),
+    ) -> None:
         self._logs = logs
         self._corrupt = corrupt
+        self._unreadable = unreadable
 
     async def describe(self, _request: DescribeLogDirsRequest, _call: CallInfo) -> DescribeLogDirsResponse:
         """Describe all directories and their logs, in configuration order."""
@@ -39,7 +46,12 @@ class LogDirsService:
             total_bytes=directory.space.total,
             free_bytes=directory.free_bytes,
             replicas=[
-                _replica(log, self._logs.cleaner.backlog_bytes(log), is_corrupt=log in corrupt)
+                _replica(
+                    log,
+                    self._logs.cleaner.backlog_bytes(log),
+                    is_corrupt=log in corrupt,
+                    is_unreadable=log in self._unreadable,
+                )
                 for log in self._logs
                 if self._logs.directory_of(log) is directory
             ],
@@ -49,7 +61,9 @@ class LogDirsService:
         )
 
 
-def _replica(log: PartitionLog, backlog_bytes: int, *, is_corrupt: bool) -> LogDirReplica:
+def _replica(
+    log: PartitionLog, backlog_bytes: int, *, is_corrupt: bool, is_unreadable: bool
+) -> LogDirReplica:
     return LogDirReplica(
         topic=log.topic,
         topic_id=log.topic_id,
@@ -66,4 +80,5 @@ def _replica(log: PartitionLog, backlog_bytes: int, *, is_corrupt: bool) -> LogD
         markers_end=log.transactions.markers_end,
         damage=str(log.defects[0]) if log.defects else "",
         is_corrupt=is_corrupt,
+        has_unreadable_records=is_unreadable,
     )

@@ -16,6 +16,7 @@ from streamkeep_common.seams import CallInfo, RpcError, Service, Status
 from streamkeep_proto.v1.tier_pb2 import (
     DescribeUploadsRequest,
     DescribeUploadsResponse,
+    FollowerTier,
     PartitionUploads,
     RepairedUploads,
     RepairTarget,
@@ -48,8 +49,21 @@ class TierService:
         uploads.sort(key=lambda each: (each.topic, each.partition))
         outage = self._tiers.downloads.outage
         problem = self._tiers.store.problem or (outage and f"readers are waiting: {outage}")
+        followers = [
+            FollowerTier(
+                topic_id=each.log.topic_id,
+                partition=each.log.partition,
+                local_bytes=each.log.size_bytes,
+                read_problem=each.read_problem,
+            )
+            for each in self._tiers
+            if each.leading() is None and (not wanted or each.log.topic_id in wanted)
+        ]
         return DescribeUploadsResponse(
-            bucket_problem=problem, partitions=uploads, sweep_problem=self._tiers.sweeper.problem
+            bucket_problem=problem,
+            partitions=uploads,
+            sweep_problem=self._tiers.sweeper.problem,
+            followers=followers,
         )
 
     async def upload_now(self, request: UploadNowRequest, _call: CallInfo) -> UploadNowResponse:
@@ -136,7 +150,10 @@ def _described(tier: PartitionTier, leading: Leading, now_s: float) -> Partition
         uploaded_bytes=pointer.size_bytes,
         pending_bytes=pending_bytes(log, pointer),
         overdue_ms=0 if leading.due_since_s is None else max(round((now_s - leading.due_since_s) * 1000), 1),
-        problem=leading.problem or leading.retention_problem,
+        problem=leading.problem
+        or leading.retention_problem
+        or leading.release_problem
+        or leading.fresh.problem,
         sweep_problem=leading.sweep_problem,
         read_problem=tier.read_problem,
         recovery_problem=tier.recovery_problem,

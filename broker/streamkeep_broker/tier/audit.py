@@ -1,4 +1,4 @@
-"""Checks that the listed objects exist: all of them in turn, and each before its records leave the disks."""
+"""Checks that the listed objects exist and are not archived, for one partition after another."""
 
 from __future__ import annotations
 
@@ -6,16 +6,13 @@ import logging
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
-from streamkeep_broker.tier.planning import released_offset
 from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.seams import Clock
-from streamkeep_common.seams.bucket import BucketError
-from streamkeep_common.tier.manifests import Loaded, covered_by, entry_number
-from streamkeep_common.tier.objects import NO_TIMESTAMP
+from streamkeep_common.seams.bucket import BucketError, ObjectArchivedError
+from streamkeep_common.tier.manifests import Loaded, covered_by, first_to_be_archived
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.tier_pb2 import TierEntry
 
@@ -37,45 +34,12 @@ class Auditor:
 
     store: Store
     clock: Clock
-    retention_clock: RetentionClock
-
-    async def clear_for_release(self, tiers: Iterable[PartitionTier]) -> None:
-        """Let the disks give up what the local retention no longer needs, once its objects have been seen."""
-        for tier in tiers:
-            leading = self._leading(tier)
-            if leading is None or not tier.serves or self.clock.monotonic() < leading.release_at_s:
-                continue
-            try:
-                await self._clear(tier, leading)
-            except NotReadyError:
-                continue
-            except BucketError:  # the store reports an outage, and the disks keep their copy
-                leading.release_at_s = self.clock.monotonic() + 1.0
-            except (DamagedObjectError, OSError) as error:
-                leading.retention_problem = str(error)
-                leading.release_at_s = self.clock.monotonic() + AGAIN_S
-
-    async def _clear(self, tier: PartitionTier, leading: Leading) -> None:
-        log, pointer, manifest = tier.log, tier.pointer, tier.remote.manifest(tier.wake_manager)
-        done = max(pointer.released_offset, leading.releasable[0])
-        wanted = released_offset(log, manifest, self.retention_clock.now_ms())
-        if wanted <= done:
-            return
-        entries = manifest.objects[: entry_number(manifest, wanted - 1) + 1]
-        for entry in entries[entry_number(manifest, max(done, log.log_start_offset)) :]:
-            if not await self._exists(tier, leading, entry):
-                leading.release_at_s = self.clock.monotonic() + AGAIN_S
-                return
-        if tier.pointer.end_offset >= pointer.end_offset and not leading.is_repairing:
-            largest_ms = max((each.largest_timestamp_ms for each in entries), default=NO_TIMESTAMP)
-            leading.releasable = wanted, largest_ms
-            tier.wake_manager()
 
     async def audit_one(self, tiers: Iterable[PartitionTier]) -> float:
         """Check the folder that has waited longest, if one is due, and return how long to pause."""
         now_s, due = self.clock.monotonic(), []
         for tier in tiers:
-            if (leading := self._leading(tier)) is not None:
+            if (leading := leading_if_checkable(tier, self.store)) is not None:
                 if leading.audited_at_s is None:  # it first waits like any other, but only briefly
                     leading.audited_at_s = now_s - AUDIT_S + AGAIN_S
                 if now_s - leading.audited_at_s >= (AGAIN_S if leading.missing[0] else AUDIT_S):
@@ -98,7 +62,8 @@ class Auditor:
         self, tier: PartitionTier, leading: Leading, loaded: Loaded, sizes: dict[str, int]
     ) -> None:
         entries = covered_by(loaded.manifest, tier.pointer).objects
-        for entry in [each for each in entries if sizes.get(each.name) != each.size_bytes][:READS_PER_AUDIT]:
+        unlisted = [each for each in entries if sizes.get(each.name) != each.size_bytes]
+        for entry in (*unlisted[:READS_PER_AUDIT], *first_to_be_archived(entries)):
             if not await self._exists(tier, leading, entry):
                 return
         for part in loaded.parts:
@@ -109,22 +74,25 @@ class Auditor:
     async def _exists(self, tier: PartitionTier, leading: Leading, entry: TierEntry) -> bool:
         try:
             await self.store.check_exists(tier.remote.key(entry.name), entry)
-        except DamagedObjectError as error:
+        except (DamagedObjectError, ObjectArchivedError) as error:
             _note(leading, error, range(entry.base_offset, entry.end_offset))
             return False
         return True
 
-    def _leading(self, tier: PartitionTier) -> Leading | None:
-        """Return the leader's state if the partition has objects that can be checked now."""
-        pointer, leading = tier.pointer, tier.leading()
-        is_changing = tier.state is not TierState.ACTIVE or tier.log.is_suspended
-        if leading is None or is_changing or leading.is_repairing or self.store.problem:
-            return None
-        return leading if pointer.start_offset < pointer.end_offset else None
+
+def leading_if_checkable(tier: PartitionTier, store: Store) -> Leading | None:
+    """Return the leader's state if the partition has objects that can be checked now."""
+    pointer, leading = tier.pointer, tier.leading()
+    is_changing = tier.state is not TierState.ACTIVE or tier.log.is_suspended
+    if leading is None or is_changing or leading.is_repairing or store.problem:
+        return None
+    return leading if pointer.start_offset < pointer.end_offset else None
 
 
-def _note(leading: Leading, error: DamagedObjectError, offsets: range) -> None:
-    text = f"{error.message}; put it back, or run `streamctl tier repair`"
+def _note(leading: Leading, error: DamagedObjectError | ObjectArchivedError, offsets: range) -> None:
+    text = str(error)
+    if isinstance(error, DamagedObjectError):
+        text = f"{error.message}; put it back, or run `streamctl tier repair`"
     if text != leading.missing[0]:
         _logger.error("%s", text)
     leading.missing = text, offsets

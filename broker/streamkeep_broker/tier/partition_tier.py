@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.manager import LogManager
@@ -33,13 +34,18 @@ from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.recovery import HELD
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
-from streamkeep_proto.v1.tier_pb2 import RepairedUploads
+from streamkeep_proto.v1.tier_pb2 import RepairedUploads, TierEntry
+
+if TYPE_CHECKING:
+    from streamkeep_broker.tier.uploading import Upload
 
 RECHECK_S = 15.0
 """How often an object that a reader could not read is tried again, to see whether it was put back."""
 MAX_DAMAGES = 16
 
 _UNLESS_UNTIERED = " or, if the topic was never tiered, set tier=off"
+
+_logger = logging.getLogger(__name__)
 
 
 class Deletion(Protocol):
@@ -56,6 +62,29 @@ class Repair(NamedTuple):
     is_deep: bool
     is_dry: bool
     outcome: RepairedUploads
+
+
+@dataclass(slots=True)
+class FreshUpload:
+    """How far a leader is in replacing the objects of a compacted log."""
+
+    upload: Upload | None = None
+    """The upload that is under way, if one is. Compaction waits for it."""
+    is_written: bool = False
+    """Whether all its objects are in the bucket."""
+    parent: TierRecord = field(default_factory=TierRecord)
+    """The pointer at its beginning."""
+    proposed_generation: int = 0
+    """The generation for which a commit of its objects was last attempted."""
+    retry_at_s: float = 0.0
+    failures: int = 0
+    problem: str = ""
+
+    def end(self) -> None:
+        """Forget the upload, and stop it if it is running."""
+        if self.upload is not None:
+            self.upload.is_abandoned = True
+        self.upload, self.is_written = None, False
 
 
 @dataclass(slots=True)
@@ -77,20 +106,27 @@ class Leading:
     failures: int = 0
     retention_at_s: float = 0.0
     sweep_at_s: float | None = None
+    unfinished: Upload | None = None
+    """The upload that the bucket has interrupted, which the next attempt continues."""
     is_starting_over: bool = False
+    fresh: FreshUpload = field(default_factory=FreshUpload)
     removed_before_upload: int | None = None
     """How many records compaction had removed when this leader last uploaded the whole log, if it has."""
     is_erasure_asked: bool = False
     """Whether a backup waits for objects without the records that compaction has removed."""
     repair: Repair | None = None
+    repairs: int = 0
+    """How often a repair has replaced the pointer's objects."""
     releasable: tuple[int, int] = (0, 0)
     """The offset below which the disks need not keep the log, and the greatest timestamp below it."""
     release_at_s: float = 0.0
+    release_failures: int = 0
     audited_at_s: float | None = None
     missing: tuple[str, range] = ("", range(0))
-    """The first missing object that a check has found, and its offsets."""
+    """The first missing or archived object that a check has found, and its offsets."""
     problem: str = ""
     retention_problem: str = ""
+    release_problem: str = ""
     sweep_problem: str = ""
 
     @property
@@ -113,8 +149,10 @@ class PartitionTier:
         """The latest gap for which this replica has reported itself as damaged."""
         self.is_leased = False
         self.wake_manager = on_wanted
-        self._damages: dict[str, int] = {}
-        """The errors that readers have met, oldest first, each with an offset that gave it."""
+        self.damages: dict[str, int] = {}
+        """The errors that readers and checks have met, oldest first, each with an offset that gave it."""
+        self.noted_damages: dict[str, int] = {}
+        """Those that the log's directory records."""
         self._recheck_at_s = 0.0
         self._logs = logs
         self._leading: Leading | None = None
@@ -122,6 +160,19 @@ class PartitionTier:
     @property
     def pointer(self) -> TierRecord:
         return self.remote.pointer
+
+    @property
+    def next_parent(self) -> TierRecord:
+        """The pointer whose manifest the next one names as its parent. No sweep may go by a later one.
+
+        A fresh upload's objects have the generation at which it began, and the manifests beside it do not
+        list them. A sweep that went by one of those would delete the objects, so the history omits them.
+        """
+        if (leading := self.leading()) is None:
+            return self.pointer
+        fresh = leading.fresh
+        may_be_committed = fresh.upload is not None or self.pointer.generation < fresh.proposed_generation
+        return fresh.parent if may_be_committed else self.pointer
 
     @property
     def must_mend(self) -> bool:
@@ -133,12 +184,16 @@ class PartitionTier:
     @property
     def read_problem(self) -> str:
         """The latest error of a reader or of a check that has not been resolved, or ""."""
-        return next(reversed(self._damages), "" if self._leading is None else self._leading.missing[0])
+        return next(reversed(self.damages), "" if self._leading is None else self._leading.missing[0])
 
-    @property
-    def suspects(self) -> list[int]:
-        """The offsets at which readers have met a missing or damaged object."""
-        return list(self._damages.values())
+    def is_suspect(self, entry: TierEntry) -> bool:
+        """Return whether a reader or a check has found this object missing or damaged."""
+        return any(entry.base_offset <= each < entry.end_offset for each in self.damages.values())
+
+    def has_copy(self, offset: int) -> bool:
+        """Return whether readers can get this offset from the bucket."""
+        pointer = self.pointer
+        return self.serves and self.state in SETTLED and pointer.start_offset <= offset < pointer.end_offset
 
     @property
     def recovery_problem(self) -> str:
@@ -220,6 +275,8 @@ class PartitionTier:
         self._release()
         self._inherit_gaps()
         self._forget_damage(range(log.start_offset))
+        if is_new:  # another replica may have repaired what this one has found damaged
+            self._recheck_at_s = 0.0
         if is_new or log.start_offset != start_offset:
             self.replica.start_moved()
         if (leading := self.leading()) is not None:
@@ -238,10 +295,31 @@ class PartitionTier:
         log.tiered = range(pointer.start_offset, end_offset) if self.serves else None
         is_backed_up = self.is_on and self.is_leased
         log.keeps_segments = is_backed_up or self.serves or (self.is_on and not log.settings.compacts)
-        is_starting_over = self._leading is not None and self._leading.is_starting_over
+        leading = self._leading
+        is_starting_over = leading is not None and (leading.is_starting_over or bool(leading.fresh.upload))
         log.backed_up_offset = None
         if self.is_on:
             log.backed_up_offset = 0 if is_backed_up or is_starting_over else pointer.end_offset
+
+    def roll_if_uploaded(self) -> None:
+        """Close the active segment once some of its records are in the bucket. Only whole ones are released.
+
+        Followers thus roll soon after each time that their leader does.
+        """
+        log, pointer = self.log, self.pointer
+        if (
+            not self.serves
+            or self.state is not TierState.ACTIVE
+            or self.replica.is_truncating
+            or self.must_mend
+        ):
+            return
+        if max(log.segments[-1].base_offset, pointer.start_offset) < pointer.end_offset <= log.high_watermark:
+            try:
+                if log.begin_segment():
+                    self._logs.request_flush(log, unhurried=True)
+            except OSError as error:  # the log directory reports a full or failed disk
+                _logger.debug("could not start a new segment of %s, will retry: %s", log.name, error)
 
     def _release(self) -> None:
         """Raise the log's own start over the segments that the pointer has released."""
@@ -300,7 +378,7 @@ class PartitionTier:
     # --- reading ---
 
     def read(self, offset: int, *, max_bytes: int, end_offset: int) -> tuple[LogSlice, AbortedRanges]:
-        """Read below the log's own start. Raises NotReadyError, and wakes the readers when it may succeed."""
+        """Read from the bucket. Raises NotReadyError, and wakes the readers when it may succeed."""
         try:
             self._check_covered(offset)
             wake = self.replica.wake_readers
@@ -314,23 +392,28 @@ class PartitionTier:
         return result
 
     def note_damage(self, error: DamagedObjectError, offset: int) -> None:
+        if error.message not in self.damages and len(self.damages) < MAX_DAMAGES:
+            _logger.error("%s cannot use its copy in the bucket: %s", self.log.name, error.message)
         self._forget_damage(range(offset, offset + 1))
-        if error.message in self._damages or len(self._damages) < MAX_DAMAGES:
-            self._damages[error.message] = offset
+        if error.message in self.damages or len(self.damages) < MAX_DAMAGES:
+            self.damages[error.message] = offset
 
     def repaired(self, leading: Leading) -> None:
         """Forget what was known about the objects of the pointer that a repair has replaced."""
-        self._damages.clear()
+        self.damages.clear()
+        leading.fresh.end()
+        leading.unfinished = None
+        leading.repairs += 1
         leading.missing, leading.releasable, leading.release_at_s = ("", range(0)), (0, 0), 0.0
         leading.retention_problem, leading.retention_at_s = "", 0.0
 
     def recheck_damage(self, now_s: float) -> None:
         """Read again where readers have failed, so that a repair shows without waiting for another reader."""
-        if not self._damages or now_s < self._recheck_at_s:
+        if not self.damages or now_s < self._recheck_at_s or self.state in UNSETTLED:
             return
         self._forget_damage(range(max(self.log.log_start_offset, self.pointer.end_offset), MAX_OFFSET))
         self._recheck_at_s = now_s + RECHECK_S
-        for offset in list(self._damages.values()):
+        for offset in list(self.damages.values()):
             try:  # A smaller read would check only a section of the block that has failed.
                 self.read(offset, max_bytes=SCATTERED_BYTES + 1, end_offset=MAX_OFFSET)
             except NotReadyError:
@@ -339,8 +422,8 @@ class PartitionTier:
                 continue  # the problem stands
 
     def _forget_damage(self, offsets: range) -> None:
-        if self._damages:
-            self._damages = {text: at for text, at in self._damages.items() if at not in offsets}
+        if self.damages:
+            self.damages = {text: at for text, at in self.damages.items() if at not in offsets}
 
     def _check_covered(self, offset: int) -> None:
         if offset < self.pointer.end_offset:

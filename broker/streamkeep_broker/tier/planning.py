@@ -43,13 +43,10 @@ def upload_limit(log: PartitionLog) -> int:
     return min(log.last_stable_offset, log.compaction_limit) if log.is_mirror else log.last_stable_offset
 
 
-def plan_upload(log: PartitionLog, pointer: TierRecord, *, erases: bool = False) -> Plan | None:
-    """Return the next upload, or None if there is nothing to upload.
-
-    With `erases`, a compacted log replaces its objects as soon as its sealed segments reach their end.
-    """
+def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
+    """Return the next upload, or None if there is nothing to upload."""
     ready = _ready(log)
-    if _must_start_over(log, pointer, ready, erases=erases):
+    if _must_start_over(log, pointer, ready):
         start_offset = log.log_start_offset
         return Plan(
             start_offset, [each for each in ready if each.next_offset > start_offset], starts_over=True
@@ -59,6 +56,37 @@ def plan_upload(log: PartitionLog, pointer: TierRecord, *, erases: bool = False)
         return None
     count = sum(size <= BYTES_PER_COMMIT for size in accumulate(each.size for each in new))
     return Plan(pointer.end_offset, new[: max(count, 1)])
+
+
+def plan_afresh(log: PartitionLog, pointer: TierRecord, *, erases: bool) -> Plan | None:
+    """Return the upload that should replace a compacted log's objects although they are usable, or None.
+
+    They are replaced with `erases`, and when they have twice the size of the log.
+    """
+    is_due = erases or pointer.size_bytes > 2 * log.size_bytes + MIB
+    if not is_due or _must_start_over(log, pointer, _ready(log)):
+        return None
+    plan = plan_again(log, range(log.log_start_offset, pointer.end_offset))
+    return None if plan is None else plan._replace(starts_over=True)
+
+
+def with_later_objects(fresh: TierManifest, current: TierManifest) -> TierManifest | None:
+    """Return a fresh upload together with what was uploaded beside it, or None if they do not meet."""
+    later = current.objects[entry_number(current, fresh.end_offset) :]
+    if not later:
+        return fresh
+    if later[0].base_offset != fresh.end_offset:
+        return None
+    return TierManifest(
+        start_offset=fresh.start_offset,
+        end_offset=current.end_offset,
+        objects=[*fresh.objects, *later],
+        epochs=[*fresh.epochs, *(each for each in current.epochs if each.start_offset >= fresh.end_offset)],
+        compacted_end=max(fresh.compacted_end, current.compacted_end),
+        markers_end=max(fresh.markers_end, current.markers_end),
+        outcomes=current.outcomes,
+        is_backup_only=True,
+    )
 
 
 def plan_again(log: PartitionLog, offsets: range) -> Plan | None:
@@ -72,9 +100,7 @@ def _ready(log: PartitionLog) -> list[Segment]:
     return [it for it in log.sealed_segments() if it is not log.segments[-1] and it.next_offset <= limit]
 
 
-def _must_start_over(
-    log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment], *, erases: bool
-) -> bool:
+def _must_start_over(log: PartitionLog, pointer: TierRecord, ready: Sequence[Segment]) -> bool:
     """Return whether what is in the bucket must be replaced by a copy of the whole log."""
     end_offset = ready[-1].next_offset if ready else 0
     if not pointer.is_backup_only:
@@ -84,13 +110,12 @@ def _must_start_over(
         return True
     if end_offset <= log.log_start_offset or end_offset < pointer.end_offset:
         return False
-    if erases or pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
+    if pointer.start_offset == pointer.end_offset or log.log_start_offset > pointer.end_offset:
         return True
     # A mirror stores batches that its source has compacted, which says nothing about its own earlier ones.
     compacted_end = log.compacted.cleaned_end if log.is_mirror else log.compacted.compacted_end
-    if end_offset > pointer.end_offset < max(compacted_end, log.compacted.dropped_end):
-        return True  # the backup may have records whose tombstones are gone
-    return pointer.size_bytes > 2 * log.size_bytes + MIB
+    # The backup may have records whose tombstones are gone.
+    return end_offset > pointer.end_offset < max(compacted_end, log.compacted.dropped_end)
 
 
 def is_manifest_stale(stored: TierManifest, pointer: TierRecord) -> bool:

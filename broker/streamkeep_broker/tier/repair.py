@@ -77,7 +77,7 @@ async def _is_intact(
     tier: PartitionTier, store: Store, entry: TierEntry, listed_size: int | None, *, is_deep: bool
 ) -> bool:
     try:
-        if is_deep or any(entry.base_offset <= each < entry.end_offset for each in tier.suspects):
+        if is_deep or tier.is_suspect(entry):
             await _read(tier, store, entry)
         elif listed_size is None:
             await store.check_exists(tier.remote.key(entry.name), entry)

@@ -18,7 +18,7 @@ from streamkeep_common.seams.bucket import (
     ObjectMissingError,
     StoredObject,
 )
-from streamkeep_common.tier.names import BACKUPS_FOLDER, delay_name
+from streamkeep_common.tier.names import BACKUPS_FOLDER, delay_name, is_marker_name
 from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_common.tier.sealing import DamagedObjectError, seal, unseal
 from streamkeep_proto.v1.tier_pb2 import TierEntry, TierMarker
@@ -54,6 +54,7 @@ class Store:
         self._checked = ("", "")
         self._problem = _UNCHECKED
         self._is_marker_lost = False
+        self._marker_losses = 0
         self.uploaded_bytes = self.downloaded_bytes = self.errors = 0
 
     @property
@@ -71,6 +72,12 @@ class Store:
         """The cluster's folder as the metadata names it, which is empty if it is the cluster id."""
         store = self._image().tier_store
         return "" if store is None else store.folder
+
+    @property
+    def destination(self) -> tuple[str, str, int]:
+        """A value that changes whenever the objects written so far may not be where the next ones go."""
+        store = self._image().tier_store
+        return "" if store is None else store.url, self.folder, self._marker_losses
 
     async def close(self) -> None:
         while self._buckets:
@@ -100,6 +107,7 @@ class Store:
         except (BucketError, DamagedObjectError) as error:
             problem, is_lost = str(error), isinstance(error, DamagedObjectError)
         self._is_marker_lost = is_lost
+        self._marker_losses += is_lost
         self._note(store.url, store.marker, problem)
 
     async def confirm_marker(self) -> None:
@@ -160,6 +168,7 @@ class Store:
         except ObjectDamagedError as error:
             raise DamagedObjectError(str(error)) from error
         except ObjectMissingError as error:
+            self._marker_losses += is_marker_name(key.rpartition("/")[2])
             await self.check_marker()  # in the wrong bucket, everything is missing
             self._check_usable()
             raise DamagedObjectError.missing(key) from error

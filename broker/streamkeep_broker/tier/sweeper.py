@@ -10,12 +10,14 @@ from random import Random
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.commits import Commits
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.retries import Retries
 from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketDeniedError, BucketError
+from streamkeep_common.tasks import run_together
 from streamkeep_common.tier.manifests import load_manifest
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_common.tier.sweep import (
@@ -31,6 +33,8 @@ SWEEP_S = 6 * 3600.0
 FIRST_SWEEP_S = 600.0
 """A new leader sweeps within this time, so that frequent elections do not prevent it."""
 
+DELETES_AT_ONCE = 8
+"""More than a broker uploads at once, so that the sweep keeps up in a slow bucket."""
 FAILURES_TOLERATED = 5
 LATE_REQUEST_MS = 600_000
 """How long after a topic's deletion an upload may still arrive. Its folder is watched until then."""
@@ -45,6 +49,7 @@ class Sweeper:
     """Sweeps the folders of the partitions that this broker leads, and empties those of deleted topics."""
 
     store: Store
+    retries: Retries
     commits: Commits
     image: Callable[[], ClusterImage]
     clock: Clock
@@ -86,7 +91,7 @@ class Sweeper:
     async def _sweep(self, tier: PartitionTier, leading: Leading, delay_ms: int) -> str:
         """Sweep one partition's folder, and return why that is unsafe if it is."""
         folder = tier.remote.folder
-        names = await self.store.sizes_in(folder)
+        names = await self.retries.of(self.store.sizes_in)(folder)
         if (
             tier.leading() is not leading
             or tier.state is not TierState.ACTIVE
@@ -99,11 +104,12 @@ class Sweeper:
                 f"another cluster with the same id, such as a copy of this one's disks, has written "
                 f"{folder}/{foreign}; give each cluster a bucket of its own"
             )
-        base = oldest_needed(history, self.retention_clock.now_ms() - delay_ms)
+        usable = [each for each in history if each.name.generation <= tier.next_parent.generation]
+        base = oldest_needed(usable, self.retention_clock.now_ms() - delay_ms)
         if base is None or str(base) not in names:
             return ""
         try:
-            loaded = await load_manifest(self.store.get, f"{folder}/{base}")
+            loaded = await load_manifest(self.retries.of(self.store.get), f"{folder}/{base}")
         except DamagedObjectError:
             if base != history[0].name:  # a repair has replaced it, and a later sweep removes it
                 return ""
@@ -112,9 +118,17 @@ class Sweeper:
         current = await tier.remote.wait_for(tier.remote.manifest)
         doomed = unneeded(names.keys() - {each.name for each in current.objects}, loaded)
         assert str(history[0].name) not in doomed, "the pointer's manifest stays"
-        for name in doomed:
-            await self.store.delete(f"{folder}/{name}")
+        await self._delete(f"{folder}/{name}" for name in doomed)
         return ""
+
+    async def _delete(self, keys: Iterable[str]) -> None:
+        remaining = iter(keys)
+
+        async def delete_each() -> None:
+            for key in remaining:
+                await self.retries.of(self.store.delete)(key)
+
+        await run_together(*(delete_each() for _ in range(DELETES_AT_ONCE)))
 
     async def empty_deleted(self, *, is_responsible: bool) -> None:
         """Empty the folders of the topics that were deleted long enough ago, if that is this broker's job."""
@@ -155,8 +169,7 @@ class Sweeper:
             self.shared_folders[folder] = self.clock.monotonic() + SWEEP_S
             return
         self.shared_folders.pop(folder, None)
-        for key in keys:
-            await self.store.delete(key)
+        await self._delete(keys)
         if not keys and self.retention_clock.now_ms() - deleted_at_ms >= LATE_REQUEST_MS:
             await self.commits.send(
                 AlterTiersRequest(url=store.url, folder=store.folder, emptied_folders=[folder])

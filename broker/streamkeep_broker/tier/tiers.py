@@ -11,16 +11,20 @@ from functools import partial
 from random import Random
 
 from streamkeep_broker.log.background.heavy_work import HeavyWork
+from streamkeep_broker.log.directories.damage_notes import IN_BUCKET, read_damage_note, write_damage_note
 from streamkeep_broker.log.directories.tier_note import read_tier_note, write_tier_note
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Key
 from streamkeep_broker.tier.audit import Auditor
 from streamkeep_broker.tier.commits import Commits, Coordinator
 from streamkeep_broker.tier.downloads import Downloads
+from streamkeep_broker.tier.fresh_uploads import FreshUploads
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.pointers import Pointers
+from streamkeep_broker.tier.releasing import Releaser
 from streamkeep_broker.tier.remote_log import RemoteLog
 from streamkeep_broker.tier.replica import Replica
+from streamkeep_broker.tier.retries import Retries
 from streamkeep_broker.tier.state import SETTLED
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.sweeper import Sweeper
@@ -79,22 +83,31 @@ class Tiers:
             retention_clock=expiry,
             retention_check_s=settings.retention_check_ms / 1000,
         )
+        retries = Retries(clock, self.rng)
         self.sweeper = Sweeper(
             store=self.store,
+            retries=retries,
             commits=commits,
             image=self.image,
             clock=clock,
             retention_clock=expiry,
             rng=self.rng,
         )
-        self._auditor = Auditor(store=self.store, clock=clock, retention_clock=expiry)
-        self._uploader = Uploader(
+        self._auditor = Auditor(store=self.store, clock=clock)
+        self._releaser = Releaser(store=self.store, retries=retries, clock=clock, retention_clock=expiry)
+        self._uploader = self._make_uploader()
+
+    def _make_uploader(self) -> Uploader:
+        return Uploader(
             store=self.store,
-            commits=commits,
+            commits=self._commits,
+            fresh_uploads=FreshUploads(
+                store=self.store, logs=self.logs, on_thread=self.on_thread, clock=self.clock, rng=self.rng
+            ),
             logs=self.logs,
             on_thread=self.on_thread,
             image=self.image,
-            clock=clock,
+            clock=self.clock,
             rng=self.rng,
         )
 
@@ -113,7 +126,8 @@ class Tiers:
                 return None
             remote = RemoteLog(log, image.cluster_id, self.store, self.downloads)
             tier = self._tiers[log.key] = PartitionTier(replica, remote, self.logs, on_wanted=self.wake)
-            tier.note = note
+            tier.note, tier.noted_damages = note, read_damage_note(self.logs.disk, log.path / IN_BUCKET)
+            tier.damages = dict(tier.noted_damages)
         tier.apply(image, self.clock.now_ms())
         return tier
 
@@ -141,6 +155,7 @@ class Tiers:
             loops = [self._watch_partitions(), self._commit_pointers(), self._watch_marker(), self._sweep()]
             loops += [self._clear_for_release(), self._audit(), self._write_notes()]
             loops += [self._uploader.work() for _ in range(UPLOADS_AT_ONCE)]
+            loops += [self._uploader.fresh_uploads.work() for _ in range(UPLOADS_AT_ONCE)]
             self._tasks = [run_watched(each, self.on_failure) for each in loops]
 
     async def stop(self) -> None:
@@ -159,6 +174,7 @@ class Tiers:
             for number, tier in enumerate(self, start=1):
                 if self._tiers.get(tier.log.key) is tier:
                     tier.apply(self.image(), self.clock.now_ms())  # leases expire, and followers catch up
+                    tier.roll_if_uploaded()
                     tier.recheck_damage(self.clock.monotonic())
                     if (leading := tier.leading()) is not None:
                         self._uploader.look_at(tier, leading)
@@ -173,7 +189,7 @@ class Tiers:
 
     async def _clear_for_release(self) -> None:
         while True:
-            await self._auditor.clear_for_release(self)
+            await self._releaser.clear_due(self)
             await self._rest(self._clear.wait)
 
     async def _audit(self) -> None:
@@ -181,21 +197,28 @@ class Tiers:
             await self.clock.sleep(await self._auditor.audit_one(self))
 
     async def _write_notes(self) -> None:
-        """Record beside each tiered log where its bucket is, for a recovery that loses the metadata."""
         while True:
             failure = None
             for tier in self:
-                if (note := _due_note(tier, self.image())) is not None and self._tiers.get(
-                    tier.log.key
-                ) is tier:
-                    try:
-                        await tier.log.run(partial(write_tier_note, self.logs.disk, tier.log.path, note))
-                        tier.note = note
-                    except OSError as error:
-                        failure = error
+                try:
+                    if self._tiers.get(tier.log.key) is tier:
+                        await self._write_notes_of(tier)
+                except OSError as error:
+                    failure = error
             if failure is not None:
                 _logger.warning("could not record the bucket beside a log, will retry: %s", failure)
             await self.clock.sleep(TICK_S / 2 + len(self._tiers) / 2_000 if failure is None else NOTE_RETRY_S)
+
+    async def _write_notes_of(self, tier: PartitionTier) -> None:
+        """Record where the log's bucket is, for a recovery that loses the metadata, and the damage there."""
+        log, disk = tier.log, self.logs.disk
+        if (note := _due_note(tier, self.image())) is not None:
+            await log.run(partial(write_tier_note, disk, log.path, note))
+            tier.note = note
+        elif tier.damages != tier.noted_damages:
+            damages = dict(tier.damages)
+            await log.run(partial(write_damage_note, disk, log.path / IN_BUCKET, damages))
+            tier.noted_damages = damages
 
     async def _rest(self, wait: Callable[[float], Awaitable[bool]]) -> None:
         """Wait for the next round. Rounds over many partitions are rarer."""

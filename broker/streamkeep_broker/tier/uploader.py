@@ -14,8 +14,17 @@ from streamkeep_broker.tier import adoption, repair
 from streamkeep_broker.tier.commits import Commits, change_of
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.erasure import is_erasure_due
+from streamkeep_broker.tier.fresh_uploads import FreshUploads
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
-from streamkeep_broker.tier.planning import Plan, is_manifest_stale, plan_again, plan_upload, upload_limit
+from streamkeep_broker.tier.planning import (
+    Plan,
+    is_manifest_stale,
+    plan_again,
+    plan_upload,
+    upload_limit,
+    with_later_objects,
+)
+from streamkeep_broker.tier.retries import LEASED_RETRY, UPLOAD_RETRY
 from streamkeep_broker.tier.state import SETTLED, UNSETTLED, TierState
 from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.uploading import Upload
@@ -34,9 +43,6 @@ from streamkeep_proto.v1.tier_pb2 import OffsetSpan, RepairedUploads, TierManife
 
 STALE_MANIFEST_S = 30.0
 """How long a manifest may list deleted objects before it is rewritten, unless the delete delay is shorter."""
-RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=15_000)
-LEASED_RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=1_000)
-"""The waits between attempts while a backup is waiting for uploads."""
 GONE_RETRY = RetryPolicy(first_wait_ms=600_000, max_wait_ms=600_000)
 """The wait before a leader looks again for records that were gone, which may mean reading every object."""
 
@@ -55,6 +61,7 @@ class Uploader:
 
     store: Store
     commits: Commits
+    fresh_uploads: FreshUploads
     logs: LogManager
     on_thread: HeavyWork
     image: Callable[[], ClusterImage]
@@ -71,12 +78,14 @@ class Uploader:
             wants_roll, refusal = tier.is_on and self._roll_if_due(tier, leading, now_s, erases=erases), ""
         except OSError as error:  # it is tried again, and uploading the sealed segments may make room
             wants_roll, refusal = True, f"the leader's disk cannot start a new segment: {error.strerror}"
+        self.fresh_uploads.look_at(tier, leading, erases=erases)
         if tier.state in (TierState.UNDECIDED, TierState.POSTPONED):
             return
         has_work = (
             tier.must_mend
             or self._is_rewrite_due(tier, leading, now_s)
-            or bool(_plan(tier, erases=erases))
+            or bool(_plan(tier))
+            or leading.fresh.is_written
             or (erases and not tier.is_on)
         )
         is_held_up = tier.is_on and (wants_roll or _has_sealed(tier))
@@ -167,6 +176,8 @@ class Uploader:
                 await self._mend(tier, leading)
             elif not tier.is_on and self._erases(tier, leading):
                 await self._forget(tier, leading)
+            elif leading.fresh.is_written:
+                await self._commit_fresh(tier, leading)
             else:
                 await self._upload(tier, leading)
         except (BucketError, StreamkeepError, OSError) as error:
@@ -174,7 +185,11 @@ class Uploader:
                 _logger.warning("could not upload %s, will retry: %s", tier.log.name, error)
             leading.problem = str(error)
             policy = (
-                GONE_RETRY if isinstance(error, _GoneError) else LEASED_RETRY if tier.is_leased else RETRY
+                GONE_RETRY
+                if isinstance(error, _GoneError)
+                else LEASED_RETRY
+                if tier.is_leased
+                else UPLOAD_RETRY
             )
             leading.retry_at_s = self.clock.monotonic() + policy.wait_s(leading.failures, self.rng)
             leading.failures += 1
@@ -185,32 +200,65 @@ class Uploader:
     async def _upload(self, tier: PartitionTier, leading: Leading) -> None:
         if problem := self.store.problem:
             raise BucketError(problem)
-        plan = _plan(tier, erases=self._erases(tier, leading))
-        if plan is None or not plan.starts_over:
-            pointer, covered = tier.pointer, await tier.remote.wait_for(tier.remote.manifest)
-            if pointer is not tier.pointer:
-                return
-            plan = _plan(tier)
-        else:
-            covered = TierManifest()
-        if tier.leading() is not leading or (plan is None and leading.stale_since_s is None):
+        upload, leading.unfinished = leading.unfinished, None
+        if upload is None or not (upload.is_next and upload.can_continue):
+            upload = await self._next_upload(tier, leading)
+        if upload is None:
             return
-        plan = plan or Plan(tier.pointer.end_offset, ())
-        leading.is_starting_over = plan.starts_over
+        if upload.starts_over:
+            leading.fresh.end()
+        leading.is_starting_over, end_offset = upload.starts_over, upload.manifest.end_offset
         tier.limit_log()
-        parts: Sequence[Part] = ()
-        if covered.objects and self.image().feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
-            stored = await tier.remote.wait_for(tier.remote.stored)
-            parts = [each for each in stored.parts if each.end_offset <= covered.end_offset]
-        await self._commit(tier, leading, covered, plan, parts)
+        try:
+            await self._commit(tier, leading, upload)
+        except BucketError:
+            leading.unfinished = upload
+            if upload.manifest.end_offset > end_offset:
+                leading.failures = 0
+            raise
 
-    async def _commit(
-        self, tier: PartitionTier, leading: Leading, covered: TierManifest, plan: Plan, parts: Sequence[Part]
-    ) -> None:
-        removed_records = tier.log.cleaning.removed_records
-        upload = Upload(tier, covered, plan, store=self.store, clock=self.clock, rng=self.rng)
-        loaded = await upload.write(self.logs.heavy_work, self.on_thread, parts)
-        committed = max(tier.log.high_watermark, covered.end_offset)
+    async def _next_upload(self, tier: PartitionTier, leading: Leading) -> Upload | None:
+        plan, pointer, covered = _plan(tier), tier.pointer, TierManifest()
+        parts: Sequence[Part] = ()
+        if plan is None or not plan.starts_over:
+            covered = await tier.remote.wait_for(tier.remote.manifest)
+            if covered.objects and self.image().feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+                stored = await tier.remote.wait_for(tier.remote.stored)
+                parts = [each for each in stored.parts if each.end_offset <= covered.end_offset]
+            plan = _plan(tier)
+        if pointer is not tier.pointer or tier.leading() is not leading:
+            return None
+        if plan is None and leading.stale_since_s is None:
+            return None
+        plan = plan or Plan(pointer.end_offset, ())
+        return self._new_upload(tier, covered, plan, () if plan.starts_over else parts)
+
+    def _new_upload(
+        self, tier: PartitionTier, covered: TierManifest, plan: Plan, parts: Sequence[Part] = ()
+    ) -> Upload:
+        return Upload(tier, covered, plan, parts, store=self.store, clock=self.clock, rng=self.rng)
+
+    async def _commit_fresh(self, tier: PartitionTier, leading: Leading) -> None:
+        """Replace the pointer's objects with a fresh upload's, and keep those of the later records."""
+        fresh, written, current = leading.fresh, leading.fresh.upload, TierManifest()
+        assert written is not None
+        if tier.pointer.end_offset > written.manifest.end_offset:
+            try:
+                current = await tier.remote.wait_for(tier.remote.manifest)
+            except DamagedObjectError:
+                fresh.end()  # the next one includes the later records, and so needs no manifest
+                raise
+        if written.can_continue and (whole := with_later_objects(written.manifest, current)) is not None:
+            upload = self._new_upload(tier, whole, Plan(whole.end_offset, ()))
+            fresh.proposed_generation = upload.generation
+            await self._commit(tier, leading, upload)
+            leading.removed_before_upload, leading.is_erasure_asked = written.removed_records, False
+        fresh.end()
+
+    async def _commit(self, tier: PartitionTier, leading: Leading, upload: Upload) -> None:
+        covered_end = upload.manifest.end_offset
+        loaded = await upload.write(self.logs.heavy_work, self.on_thread)
+        committed = max(tier.log.high_watermark, covered_end)
         assert tier.leading() is not leading or upload.manifest.end_offset <= committed, (
             "only committed records are uploaded"
         )
@@ -219,8 +267,8 @@ class Uploader:
         change.adopts = tier.state in UNSETTLED
         tier.remote.remember(loaded)
         await self.commits.send_one(change)
-        if plan.starts_over:
-            leading.removed_before_upload, leading.is_erasure_asked = removed_records, False
+        if upload.starts_over:
+            leading.removed_before_upload, leading.is_erasure_asked = upload.removed_records, False
 
     async def _settle(self, tier: PartitionTier, leading: Leading) -> None:
         """Bring a pointer that a forced recovery may have set back in line with the operator's choice."""
@@ -287,7 +335,7 @@ class Uploader:
             again = range(max(kept[-1].end_offset, tier.log.log_start_offset), pointer.end_offset)
             plan = self._plan_again(tier, again) if again else Plan(again.start, ())
             covered = await repair.mended(tier, self.store, found.intact, kept, rng=self.rng, now_ms=now_ms)
-            await self._commit(tier, leading, covered, plan, ())
+            await self._commit(tier, leading, self._new_upload(tier, covered, plan))
             tier.repaired(leading)
         else:
             await self._start_over(tier, leading)
@@ -329,7 +377,9 @@ class Uploader:
             await self._forget(tier, leading)
             return
         plan = self._plan_again(tier, range(start_offset, max(needed, pointer.end_offset)))
-        await self._commit(tier, leading, TierManifest(), plan._replace(starts_over=True), ())
+        await self._commit(
+            tier, leading, self._new_upload(tier, TierManifest(), plan._replace(starts_over=True))
+        )
         tier.repaired(leading)
 
     async def _forget(self, tier: PartitionTier, leading: Leading) -> None:
@@ -395,9 +445,9 @@ def _offsets_text(spans: Sequence[range]) -> str:
     return f"the offsets {shown}{', ...' if spans[5:] else ''}"
 
 
-def _plan(tier: PartitionTier, *, erases: bool = False) -> Plan | None:
+def _plan(tier: PartitionTier) -> Plan | None:
     may_upload = tier.is_on and tier.state in SETTLED and not tier.log.is_suspended and not tier.log.defects
-    return plan_upload(tier.log, tier.pointer, erases=erases) if may_upload else None
+    return plan_upload(tier.log, tier.pointer) if may_upload else None
 
 
 def _has_sealed(tier: PartitionTier) -> bool:

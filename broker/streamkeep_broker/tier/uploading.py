@@ -17,8 +17,9 @@ from streamkeep_broker.log.segment.file_cache import FileClosedError
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.planning import Plan
+from streamkeep_broker.tier.retries import Retries
 from streamkeep_broker.tier.store import Store
-from streamkeep_common.errors import CorruptLogError, StorageFailedError
+from streamkeep_common.errors import CorruptLogError, StorageFailedError, UnavailableError
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Clock
 from streamkeep_common.tier.manifests import Loaded, Part, epoch_at, pointer_to, to_store
@@ -33,9 +34,10 @@ SMALL_BYTES = 4 * MIB
 
 
 class Upload:
-    """One attempt to write the next generation of a partition's tier, under names of its own.
+    """Writes the next generation of a partition's tier, under names of its own.
 
-    It copies what it needs from the log's state when it is created, because the log keeps changing.
+    It copies what it needs from the log's state when it is created, because the log keeps changing. After a
+    failure, it continues with the object that failed. Its manifest need not list again what `parts` do.
     """
 
     def __init__(
@@ -43,20 +45,30 @@ class Upload:
         tier: PartitionTier,
         covered: TierManifest,
         plan: Plan,
+        parts: Sequence[Part] = (),
         *,
         store: Store,
         clock: Clock,
         rng: Random,
     ) -> None:
-        self._log, self._plan = tier.log, plan
-        self._store, self._clock, self._rng = store, clock, rng
+        self._tier, self._log, self._leading = tier, tier.log, tier.leading()
+        self._plan, self._parts = plan, parts
+        self._store, self._clock, self._retries = store, clock, Retries(clock, rng)
+        self._destination, self._token = store.destination, new_token(rng)
         pointer, log = tier.pointer, tier.log
+        self._follows = _position(pointer)
+        self.starts_over, self.is_abandoned = plan.starts_over, False
+        self.removed_records = log.cleaning.removed_records
+        """How many records compaction had removed from the log that is uploaded."""
         self.generation = pointer.generation + 1
         self._cluster_folder = store.folder
         self._folder = tier.remote.folder_in(store.folder)
-        parent = parse_manifest_name(pointer.manifest)
+        parent = parse_manifest_name(tier.next_parent.manifest)
         name = ManifestName(
-            self.generation, new_token(rng), parent.token if parent else NO_PARENT, pointer.committed_at_ms
+            self.generation,
+            self._token,
+            parent.token if parent else NO_PARENT,
+            tier.next_parent.committed_at_ms,
         )
         self.manifest = TierManifest(
             start_offset=plan.from_offset, end_offset=plan.from_offset, is_backup_only=pointer.is_backup_only
@@ -81,21 +93,50 @@ class Upload:
                 manifest.epochs.add(leader_epoch=epoch, start_offset=start_offset)
                 latest = epoch
 
-    async def write(self, in_process: HeavyWork, on_thread: HeavyWork, parts: Sequence[Part]) -> Loaded:
-        """Write the objects, and then the manifest, which need not list again what `parts` do.
+    @property
+    def can_continue(self) -> bool:
+        """Whether what has been written still counts, and the log still has the rest."""
+        return self._is_wanted and self._log.still_has(self._remaining())
 
-        Raises BucketError, StreamkeepError or OSError.
-        """
-        await self._store.confirm_marker()
-        if self._plan.segments:
-            is_small = sum(each.size for each in self._plan.segments) <= SMALL_BYTES
-            async with aclosing(self._index(on_thread if is_small else in_process)) as results:
+    @property
+    def is_next(self) -> bool:
+        """Whether the partition's pointer is still the one that this upload continues or replaces."""
+        return self._follows == _position(self._tier.pointer)
+
+    @property
+    def _is_wanted(self) -> bool:
+        is_leader = self._tier.leading() is self._leading
+        return is_leader and not self.is_abandoned and self._store.destination == self._destination
+
+    def _remaining(self) -> list[Segment]:
+        return [each for each in self._plan.segments if each.next_offset > self.manifest.end_offset]
+
+    async def write(self, in_process: HeavyWork, on_thread: HeavyWork) -> Loaded:
+        """Write the objects, and then the manifest. Raises BucketError, StreamkeepError or OSError."""
+        await self.write_objects(in_process, on_thread)
+        stored, loaded = to_store(self.manifest, self._parts)
+        await self._retries.of(self._put)(stored.name, seal(stored))
+        await self._retries.of(self._store.confirm_marker)()
+        self._check_wanted()
+        return loaded
+
+    async def write_objects(self, in_process: HeavyWork, on_thread: HeavyWork) -> None:
+        """Write the objects that `manifest` does not list yet. Raises like `write`."""
+        await self._retries.of(self._store.confirm_marker)()
+        if segments := self._remaining():
+            is_small = sum(each.size for each in segments) <= SMALL_BYTES
+            async with aclosing(self._index(on_thread if is_small else in_process, segments)) as results:
                 async for result in results:
                     await self._write_object(result)
-        stored, loaded = to_store(self.manifest, parts)
-        await self._store.put(f"{self._folder}/{stored.name}", seal(stored))
-        await self._store.confirm_marker()
-        return loaded
+
+    async def _put(self, name: str, data: bytes) -> None:
+        self._check_wanted()
+        await self._store.put(f"{self._folder}/{name}", data)
+
+    def _check_wanted(self) -> None:
+        if not self._is_wanted:
+            changed = f"the leader, the settings or the bucket of {self._log.name} changed during its upload"
+            raise UnavailableError(self._store.problem or changed, advice="The upload is tried again.")
 
     def pointer(self) -> TierRecord:
         """Return the pointer to what has been written."""
@@ -103,11 +144,11 @@ class Upload:
         pointer.folder = self._cluster_folder
         return pointer
 
-    def _index(self, work: HeavyWork) -> AsyncGenerator[Fields, None]:
+    def _index(self, work: HeavyWork, segments: Sequence[Segment]) -> AsyncGenerator[Fields, None]:
         task = IndexTask(
             directory=str(self._log.path),
-            segments=[file_of(each) for each in self._plan.segments],
-            from_offset=self._plan.from_offset,
+            segments=[file_of(each) for each in segments],
+            from_offset=self.manifest.end_offset,
             open_transactions=[
                 (it.producer_id, it.producer_epoch, it.first_offset) for it in self.manifest.outcomes
             ],
@@ -131,7 +172,7 @@ class Upload:
             index.aborted.add(producer_id=producer_id, first_offset=first_offset, marker_offset=marker_offset)
         trailer = encode_index(index)
         entry = TierEntry(
-            name=object_name(first.base_offset, self.generation, new_token(self._rng)),
+            name=object_name(first.base_offset, self.generation, self._token),
             base_offset=first.base_offset,
             end_offset=last.end_offset,
             frames_bytes=last.position + last.size_bytes,
@@ -140,7 +181,7 @@ class Upload:
             upload_time_ms=self._clock.now_ms(),
         )
         data = await self._read(self._segments[result["segment"]], result["position"], entry, trailer)
-        await self._store.put(f"{self._folder}/{entry.name}", data)
+        await self._retries.of(self._put)(entry.name, data)
         manifest.objects.append(entry)
         manifest.end_offset = entry.end_offset
         aborted = {each.producer_id for each in index.aborted if each.marker_offset >= entry.end_offset}
@@ -168,6 +209,10 @@ class Upload:
     def _check_unchanged(self, *segments: Segment) -> None:
         if not self._log.still_has(segments):
             raise StorageFailedError(f"{self._log.name} changed during its upload")
+
+
+def _position(pointer: TierRecord) -> tuple[int, int, bool]:
+    return pointer.generation, pointer.end_offset, pointer.is_backup_only
 
 
 def _read_object(segment: Segment, position: int, entry: TierEntry, trailer: bytes) -> bytes:

@@ -79,8 +79,9 @@ def backup() -> None:
     default=1_800,
     show_default=True,
     metavar="SECONDS",
-    help="Fail if the backup takes longer.",
+    help="Fail if the records are not uploaded by then.",
 )
+@click.option("--require-erasure", is_flag=True, help="Fail rather than keep values that were erased.")
 @bucket_options
 @cluster_options
 @pass_invocation
@@ -89,6 +90,9 @@ def create(invocation: Invocation, /, *, tier_options: str, tier_credentials: st
 
     Every selected topic needs tier=on. In a pattern, * matches any text. Retention, compaction and the
     deletion of records are suspended until the backup is complete.
+
+    A topic with max_compaction_lag_ms is uploaded afresh, without the values that compaction has erased. If
+    that takes longer than --wait, the backup uses the topic's earlier objects, and says so.
     """
     from streamctl.connection import ask
     from streamkeep.backup import create_backup
@@ -113,6 +117,7 @@ def list_(invocation: Invocation, /, *, url: str, tier_options: str, tier_creden
     found = _read(url, tier_options, tier_credentials, lambda archive: archive.list_backups())
     emit(invocation, [asdict(each) for each in found], _table(found), names=[each.name for each in found])
     _warn(each.problem for each in found if each.problem)
+    _warn_of_erased_values(found)
 
 
 @backup.command()
@@ -181,6 +186,7 @@ def copy(
         result = _read(url, access["tier_options"], access["tier_credentials"], work)
     _show_objects(invocation, result)
     note_findings(result.details)
+    _warn_of_erased_values([result.backup])
     note(f"copied the backup and its {counted(result.objects, 'object')}")
 
 
@@ -441,6 +447,12 @@ def _expiry(info: BackupInfo) -> Cell:
 def _warn(warnings: Iterable[str]) -> None:
     for each in warnings:
         note(f"warning: {each}")
+
+
+def _warn_of_erased_values(backups: Iterable[BackupInfo]) -> None:
+    from streamkeep.backup.creating import erasure_warning
+
+    _warn(erasure_warning(f"backup {it.name}", it.unerased_topics) for it in backups if it.unerased_topics)
 
 
 def _time_ms(text: str) -> int:

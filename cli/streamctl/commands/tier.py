@@ -211,8 +211,8 @@ def _show_losses(report: TierReport) -> None:
 def status(invocation: Invocation, /, *, topics: tuple[str, ...], watch_s: float | None) -> None:
     """Show the bucket, and the sizes and uploads of each tiered topic, or of each partition of TOPIC.
 
-    ON DISK is the size of the leader's replica. Exits with 10 if there is a problem, or if a broker or leader
-    did not report.
+    ON DISK is the size of each partition's fullest replica. Exits with 10 if there is a problem, or if a
+    broker or leader did not report.
     """
     from streamctl.reports import tier as report
     from streamctl.reports.problems import problems_table

@@ -129,6 +129,14 @@ LOGS_CORRUPT = _notice(
     template="{amount} cannot be read in full ({logs}); the broker's log has the details",
     without_topics="{amount} cannot be read in full",
 )
+RECORDS_UNREADABLE = _lasting(
+    "records-unreadable",
+    category="log-dir",
+    audience=Audience.CLUSTER_AND_TOPICS,
+    template="records of {logs} are corrupt, and no other replica has them: restore them from a mirror, a "
+    "backup or a copy of the file, or else delete them; `streamctl log verify` finds their offsets",
+    without_topics="records are corrupt in topics that you may not describe, and no other replica has them",
+)
 LOGS_ORPHANED = _lasting(
     "logs-orphaned",
     category="log-dir",

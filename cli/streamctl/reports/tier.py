@@ -108,7 +108,7 @@ def _amounts(partitions: Sequence[PartitionTier]) -> tuple[str, str, str, str]:
     overdue_ms = _all_known(each.overdue_ms for each in partitions)
     return (
         _total(each.uploaded_bytes for each in partitions),
-        _total(each.local_bytes for each in partitions),
+        _total(each.fullest_replica_bytes for each in partitions),
         _total(each.pending_bytes for each in partitions),
         UNKNOWN if overdue_ms is None else seconds_text(max(overdue_ms) / 1000) if any(overdue_ms) else "no",
     )

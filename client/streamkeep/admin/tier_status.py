@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.tier.recovery import HELD, is_held
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, TopicTier
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
-from streamkeep_proto.v1.tier_pb2 import DescribeUploadsResponse, PartitionUploads
+from streamkeep_proto.v1.tier_pb2 import DescribeUploadsResponse, FollowerTier, PartitionUploads
 
 RETRYING_MS: Final = 60_000
 """For how long a due upload may fail or wait before that is a problem."""
@@ -38,6 +38,10 @@ class PartitionTier:
     local_bytes: int | None = None
     pending_bytes: int | None = None
     overdue_ms: int | None = None
+    fullest_replica: int | None = None
+    """The broker whose replica is the largest of those that were reported."""
+    fullest_replica_bytes: int | None = None
+    """That replica's size on disk. `local_bytes` is the leader's."""
 
     @property
     def has_problem(self) -> bool:
@@ -94,14 +98,19 @@ def tier_status(
         (each for report in answered for each in report.partitions), key=lambda it: it.high_watermark
     )
     uploads = {(each.topic_id, each.partition): each for each in claims}
-    partitions = [each for topic in described.topics for each in _partitions(topic, uploads)]
+    replicas = _replicas(reports)
+    partitions = [
+        _with_replicas(each, replicas.get((topic.topic_id, each.partition), {}))
+        for topic in described.topics
+        for each in _partitions(topic, uploads)
+    ]
     # Only their logs know of the tiered partitions that a forced recovery has forgotten.
     known = {(each.topic, each.partition) for each in partitions}
     forgotten = (
         it for it in uploads.values() if it.recovery_problem and (it.topic, it.partition) not in known
     )
     partitions += (
-        _reported(it.topic, it, is_on=False)
+        _with_replicas(_reported(it.topic, it, is_on=False), replicas[it.topic_id, it.partition])
         for it in sorted(forgotten, key=lambda it: (it.topic, it.partition))
     )
     if not described.store.url:
@@ -118,6 +127,33 @@ def tier_status(
         is_held(described.store),
         next((each.sweep_problem for each in answered if each.sweep_problem), ""),
     )
+
+
+def _replicas(
+    reports: Mapping[int, DescribeUploadsResponse | StreamkeepError],
+) -> dict[tuple[bytes, int], dict[int, PartitionUploads | FollowerTier]]:
+    """Return what was reported of each partition's replicas, by broker."""
+    found: dict[tuple[bytes, int], dict[int, PartitionUploads | FollowerTier]] = {}
+    for broker, report in sorted(reports.items()):
+        if not isinstance(report, StreamkeepError):
+            hosted: list[PartitionUploads | FollowerTier] = [*report.partitions, *report.followers]
+            for each in hosted:
+                found.setdefault((each.topic_id, each.partition), {})[broker] = each
+    return found
+
+
+def _with_replicas(
+    partition: PartitionTier, replicas: Mapping[int, PartitionUploads | FollowerTier]
+) -> PartitionTier:
+    """Add the fullest replica to the leader's report, and the damage that only another replica has met."""
+    if partition.state == "unknown":
+        return partition
+    damage = next((each.read_problem for each in replicas.values() if each.read_problem), "")
+    if damage and partition.state not in ("waiting", "unreadable"):
+        detail = "; ".join(filter(None, (damage, partition.detail)))
+        partition = replace(partition, state="unreadable", detail=detail)
+    fullest = max(replicas, key=lambda broker: replicas[broker].local_bytes)
+    return replace(partition, fullest_replica=fullest, fullest_replica_bytes=replicas[fullest].local_bytes)
 
 
 def _bucket_problem(report: DescribeUploadsResponse | StreamkeepError) -> str:

@@ -15,12 +15,13 @@ from streamkeep_common.seams.bucket import (
     Bucket,
     BucketDeniedError,
     BucketUnavailableError,
+    ObjectArchivedError,
     ObjectDamagedError,
     ObjectMissingError,
 )
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.tasks import start_task
-from streamkeep_common.tier.manifests import covered_by, load_manifest
+from streamkeep_common.tier.manifests import covered_by, first_to_be_archived, load_manifest
 from streamkeep_common.tier.names import BACKUPS_FOLDER, partition_folder, topic_folder_name
 from streamkeep_common.tier.objects import check_object
 from streamkeep_common.tier.sealing import DamagedObjectError, unseal
@@ -35,7 +36,7 @@ _RETRY: Final = RetryPolicy(first_wait_ms=800, max_wait_ms=3_000)
 _RETRIES: Final = 3
 """A count and not a time budget, which one request that times out would use up."""
 _ROUNDS: Final = 3
-_FAULTS: Final = (ObjectMissingError, ObjectDamagedError, DamagedObjectError)
+_FAULTS: Final = (ObjectMissingError, ObjectDamagedError, ObjectArchivedError, DamagedObjectError)
 
 
 class ObjectFault(NamedTuple):
@@ -163,6 +164,7 @@ class Verifier:
             if pointer.start_offset < pointer.end_offset:
                 fault(key, error, pointer.start_offset, pointer.end_offset)
             return found
+        probed = {each.name for each in first_to_be_archived(entries)}
         for entry in entries:
             key = f"{folder}/{entry.name}"
             listed_size = sizes.pop(key, None)
@@ -170,7 +172,8 @@ class Verifier:
             found.size_bytes += entry.size_bytes
             try:
                 if key not in intact:
-                    await self._check_object(key, entry, listed_size)
+                    is_doubted = entry.name in probed or bool(found.faults)
+                    await self._check_object(key, entry, listed_size, is_doubted=is_doubted)
                     intact.add(key)
             except _FAULTS as error:
                 fault(key, error, entry.base_offset, entry.end_offset)
@@ -184,12 +187,14 @@ class Verifier:
 
         return list(covered_by((await load_manifest(get, key)).manifest, pointer).objects)
 
-    async def _check_object(self, key: str, entry: TierEntry, listed_size: int | None) -> None:
+    async def _check_object(
+        self, key: str, entry: TierEntry, listed_size: int | None, *, is_doubted: bool
+    ) -> None:
         if listed_size not in (None, entry.size_bytes):
             raise DamagedObjectError.of(key, f"it has {listed_size} bytes instead of {entry.size_bytes}")
         if self._result.deep:
             check_object(entry, await self._ask(partial(self._bucket.get, key)), key)
-        elif listed_size is None:  # A listing may lag, so only a read proves that the object is missing.
+        elif listed_size is None or is_doubted:  # A listing may lag, and also shows archived objects.
             await self._ask(partial(self._bucket.get_range, key, entry.size_bytes - 1, entry.size_bytes))
         self._done_bytes = min(self._done_bytes + entry.size_bytes, self._total_bytes)
         self._on_progress(self._done_bytes, self._total_bytes)
@@ -206,6 +211,8 @@ class Verifier:
         while True:
             try:
                 return await request()
+            except ObjectArchivedError:
+                raise
             except (BucketUnavailableError, BucketDeniedError) as error:
                 if isinstance(error, BucketDeniedError) or (wait_s := next(waits_s, None)) is None:
                     raise UnavailableError(f"the bucket could not be verified: {error}") from None
@@ -215,5 +222,7 @@ class Verifier:
 def _problem(error: Exception) -> str:
     if isinstance(error, ObjectMissingError):
         return "missing"
+    if isinstance(error, ObjectArchivedError):
+        return "archived: restore it to an online storage class"
     text = error.message if isinstance(error, DamagedObjectError) else str(error)
     return "damaged: " + text.rpartition(" is damaged: ")[2]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Final
@@ -13,7 +15,7 @@ from streamkeep._topics.applications import untiered_own_topics
 from streamkeep.admin.settings import carried_settings
 from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
-from streamkeep.backup.pieces import MismatchError
+from streamkeep.backup.pieces import MismatchError, Piece
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
 from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
@@ -30,9 +32,10 @@ from streamkeep_common.findings import listed
 from streamkeep_common.image.access import acl_to_record, quota_to_record
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.progress import OnProgress, ignore_progress
-from streamkeep_common.seams.bucket import BucketOpener
+from streamkeep_common.seams.bucket import BucketOpener, ObjectArchivedError
 from streamkeep_common.seams.buckets import opening
 from streamkeep_common.settings.topic import TIER_SETTINGS
+from streamkeep_common.tier.manifests import first_to_be_archived
 from streamkeep_proto.v1.backup_pb2 import BackupScope, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
@@ -42,6 +45,8 @@ MAX_WAIT_S: Final = 1_800.0
 """The longest lease."""
 _POLL_S: Final = 0.25
 _RELEASE_S: Final = 5.0
+_WAITING_SHARE: Final = 0.25
+"""The share of the delete delay after which a backup that has waited takes a new restore point."""
 
 _logger = get_logger(__name__)
 
@@ -53,6 +58,7 @@ async def create_backup(
     topics: Collection[str] = (),
     exclude: Collection[str] = (),
     wait_s: float = MAX_WAIT_S,
+    require_erasure: bool = False,
     progress: Progress = no_progress,
     on_upload: OnProgress = ignore_progress,
 ) -> BackupInfo:
@@ -60,7 +66,11 @@ async def create_backup(
 
     `open_bucket` is given the URL of the cluster's bucket. Backups that have expired are removed from it.
     `progress` counts the partitions that have been uploaded, and `on_upload` their offsets.
-    Raises BackupError if a selected topic has `tier=off`, or if the backup takes longer than `wait_s`.
+    Raises BackupError if a selected topic has `tier=off`, or if the records are not uploaded within `wait_s`.
+
+    A topic with `max_compaction_lag_ms` is uploaded afresh if compaction has removed values from it. If that
+    outlasts `wait_s`, the backup uses its earlier objects and names it in `unerased_topics`. With
+    `require_erasure`, that raises BackupError instead.
     """
     if isinstance(topics, str) or isinstance(exclude, str):
         raise TypeError("topics and exclude must be collections of patterns, not strings")
@@ -77,7 +87,7 @@ async def create_backup(
             await tiers.lease(
                 client, LeaseBackupRequest(lease_id=ending.lease_id, duration_ms=round(wait_s * 1_000))
             )
-            backup = await creation.run(wait_s)
+            backup = await creation.run(wait_s, require_erasure=require_erasure)
             is_made = True
             ending.is_complete = await _counts(archive, backup)
         finally:
@@ -89,6 +99,50 @@ async def create_backup(
                 )
         await _forget_expired(client, archive, backup)
         return backup.info
+
+
+def erasure_warning(subject: str, topics: Collection[str]) -> str:
+    """Return the warning for a backup that has these `unerased_topics`."""
+    return (
+        f"{subject} may hold erased values of {listed(topics)}, whose fresh upload did not finish in time; "
+        "for a backup without them, run `streamctl backup create --require-erasure`"
+    )
+
+
+@dataclass(slots=True)
+class _Draft:
+    """A backup that could be stored. Its partitions get better pointers as their fresh uploads finish."""
+
+    folder: str
+    name: str
+    content: StoredBackup
+    unerased: dict[TopicPartition, int]
+    """The partitions whose objects may have erased values, with their end offsets."""
+    began_s: float
+    sizes: dict[TopicPartition, int] = field(default_factory=dict)
+    archived: dict[TopicPartition, str] = field(default_factory=dict)
+
+    def used_share(self, now_s: float) -> float:
+        """Return how much of the time has passed for which the brokers keep its objects."""
+        return (now_s - self.began_s) * 1_000 / (self.content.expires_ms - self.content.point.time_ms)
+
+    def with_pointers(self, pointers: Mapping[TopicPartition, TierRecord]) -> StoredBackup:
+        content = StoredBackup()
+        content.CopyFrom(self.content)
+        topics = dict(zip((each.topic for each in content.point.topics), content.topics, strict=True))
+        for each, pointer in pointers.items():
+            topics[each.topic].pointers[each.partition].CopyFrom(pointer)
+        return content
+
+    def finish(self, archive: Archive) -> Backup:
+        content = self.content
+        content.size_bytes = sum(self.sizes.values())
+        content.unerased_topics.extend(sorted({each.topic for each in self.unerased}))
+        if content.unerased_topics:
+            content.warnings.append(erasure_warning("the backup", content.unerased_topics))
+        if archived := {each: problem for each, problem in self.archived.items() if problem}:
+            content.warnings.append(f"{listed(archived)} cannot be restored yet: {min(archived.values())}")
+        return Backup(archive, self.folder, self.name, content)
 
 
 class _Creation:
@@ -114,6 +168,8 @@ class _Creation:
         self._described: dict[str, TopicInfo] = {}
         self._waiting: Collection[TopicPartition] = ()
         self._last_error = ""
+        self._draft: _Draft | None = None
+        self._last_upload_share = math.inf
 
     async def select(self) -> list[SourceTopic]:
         """Return the selected topics. Raises BackupError if any of them cannot be backed up."""
@@ -143,24 +199,38 @@ class _Creation:
         enable = f"Run `streamctl tier enable {self._archive.bucket.url}`, which tiers {listed(own)}."
         return enable if len(own) == len(local) else f"{enable} For the others, {others}"
 
-    async def run(self, wait_s: float) -> Backup:
+    async def run(self, wait_s: float, *, require_erasure: bool) -> Backup:
         try:
             async with asyncio.timeout(wait_s):
-                while (backup := await self._try()) is None:
+                while (draft := await self._try()) is None:
                     await self._client.clock.sleep(_POLL_S)
         except TimeoutError:
-            reasons = [f"{listed(self._waiting)} had not been uploaded"] if self._waiting else []
-            reasons += sorted(await tiers.upload_problems(self._client, self._waiting))[:5]
-            why = "; ".join(filter(None, [*reasons, self._last_error])) or "the cluster or the bucket is slow"
-            raise BackupError(
-                f"no backup was made within {wait_s:g} s: {why}",
-                advice="The uploads go on, so run this again when they have caught up. See `streamctl tier "
-                "status`, and `streamctl transaction list` for open transactions.",
-            ) from None
+            if (draft := self._draft) is None or (require_erasure and draft.unerased):
+                raise await self._too_slow(wait_s) from None
+            if draft.used_share(self._client.clock.monotonic()) >= 1:  # the sweep may have begun
+                await self._check(draft, draft.content, list(draft.sizes))
+        backup = draft.finish(self._archive)
         await backup.store()
         return backup
 
-    async def _try(self) -> Backup | None:
+    async def _too_slow(self, wait_s: float) -> BackupError:
+        waiting, what = self._waiting, "uploaded"
+        advice = (
+            "The uploads go on, so run this again when they have caught up. See `streamctl tier status`, and "
+            "`streamctl transaction list` for open transactions."
+        )
+        if self._draft is not None:
+            waiting, what = self._draft.unerased, "uploaded afresh, without the erased values"
+            advice = (
+                "That upload goes on. Run this again at once to keep waiting for it: after its end, "
+                "compaction resumes and may make another one necessary."
+            )
+        reasons = [f"{listed(waiting)} had not been {what}"] if waiting else []
+        reasons += sorted(await tiers.upload_problems(self._client, waiting))[:5]
+        why = "; ".join(filter(None, [*reasons, self._last_error])) or "the cluster or the bucket is slow"
+        return BackupError(f"no backup was made within {wait_s:g} s: {why}", advice=advice)
+
+    async def _try(self) -> _Draft | None:
         try:
             return await self._attempt()
         except StreamkeepError as error:
@@ -170,8 +240,8 @@ class _Creation:
             self._last_error = error.message
             return None
 
-    async def _attempt(self) -> Backup | None:
-        client = self._client
+    async def _attempt(self) -> _Draft | None:
+        client, began_s = self._client, self._client.clock.monotonic()
         request = TakeRestorePointRequest(
             topic_ids=[each.topic_id for each in await self.select()],
             groups=["*"],
@@ -186,9 +256,46 @@ class _Creation:
         if not covers(point, topics.values()) or len(topics) != len(point.topics):
             return None
         own = (await tiers.describe_tier(client)).store.folder
-        folder = f"{own or point.cluster_id}/"
-        content = await self._describe(point, topics, await self._upload(point, own))
-        backup = Backup(self._archive, folder, stored.new_name(point.time_ms, client.rng), content)
+        pointers = await self._upload(point, own)
+        content = await self._describe(point, topics, pointers)
+        bounded = {name for name in topics if _has_compaction_lag(self._described[name])}
+        unerased = {
+            each: at.end_offset
+            for each, at in partitions_of(point)
+            if each.topic in bounded and each in pointers and pointers[each].is_backup_only
+        }
+        name = stored.new_name(point.time_ms, client.rng)
+        draft = _Draft(f"{own or point.cluster_id}/", name, content, unerased, began_s)
+        # The delete delay runs from the point. After a long upload, a new point needs only a short one.
+        before, self._last_upload_share = self._last_upload_share, draft.used_share(client.clock.monotonic())
+        if 2 * _WAITING_SHARE < self._last_upload_share < before / 2:
+            return None
+        await self._check(draft, content, pointers)
+        self._draft = draft
+        return draft if await self._erase(draft, own) else None
+
+    async def _erase(self, draft: _Draft, folder: str) -> bool:
+        """Wait for the fresh uploads, and use their objects. Returns False if the draft gets too old."""
+        clock = self._client.clock
+        while draft.unerased:
+            erasing = await tiers.upload_now(self._client, draft.unerased, erases=True)
+            if ends := {each: end for each, end in draft.unerased.items() if each not in erasing}:
+                found = await self._pointers(draft.content.point, ends, folder)
+                erased = {each: it for each, it in found.items() if it.end_offset >= ends[each]}
+                await self._check(draft, draft.with_pointers(erased), erased)
+                draft.unerased = {each: end for each, end in draft.unerased.items() if each not in erased}
+            if draft.unerased:
+                if draft.used_share(clock.monotonic()) > _WAITING_SHARE:
+                    return False
+                await clock.sleep(_POLL_S)
+        return True
+
+    async def _check(
+        self, draft: _Draft, content: StoredBackup, partitions: Collection[TopicPartition]
+    ) -> None:
+        """Give the draft this content, having checked that the bucket has the objects of `partitions`."""
+        backup = Backup(self._archive, draft.folder, draft.name, content)
+        sizes, archived = dict(draft.sizes), dict(draft.archived)
 
         async def check(partition: TopicPartition) -> None:
             pieces = await backup.pieces(partition)
@@ -197,17 +304,28 @@ class _Creation:
                     f"no backup was made, because {absence}",
                     advice="Put the object back from a copy, or run `streamctl tier repair`.",
                 )
-            content.size_bytes += sum(each.size_bytes for each in pieces)
+            sizes[partition] = sum(each.size_bytes for each in pieces)
+            archived[partition] = await self._archive.request(partial(self._probe, draft.folder, pieces))
 
-        await in_parallel(check, backup.partitions)
-        return Backup(self._archive, folder, backup.info.name, content)
+        await in_parallel(check, partitions)
+        draft.content, draft.sizes, draft.archived = content, sizes, archived
+
+    async def _probe(self, folder: str, pieces: Collection[Piece]) -> str:
+        """Return a message if the oldest objects are archived, which a listing does not show."""
+        probed = first_to_be_archived([each.entry for each in pieces if each.entry is not None])
+        try:
+            for piece in (each for each in pieces if each.entry in probed):
+                await self._archive.bucket.get_range(folder + piece.name, 0, 1)
+        except ObjectArchivedError as error:
+            return str(error)
+        return ""
 
     async def _upload(self, point: RestorePoint, folder: str) -> dict[TopicPartition, TierRecord]:
         """Return the first pointer that is seen to reach the point, for each partition that has records."""
         ends = {
             each: at.end_offset for each, at in partitions_of(point) if at.log_start_offset < at.end_offset
         }
-        ids, total = {each.topic: each.topic_id for each in point.topics}, len(ends)
+        total = len(ends)
         pointers: dict[TopicPartition, TierRecord] = {}
         self._waiting = ends
         left = {
@@ -216,25 +334,33 @@ class _Creation:
         offsets = sum(left.values())
         while ends:
             self._progress(len(pointers), total)
-            erasing = await tiers.upload_now(self._client, ends)
+            await tiers.upload_now(self._client, ends, erases=False)
             await self._client.clock.sleep(_POLL_S)
-            for topic in (await tiers.describe_tier(self._client, sorted({it.topic for it in ends}))).topics:
-                if topic.topic_id != ids.get(topic.name):
-                    raise UnknownTopicError(f"topic {topic.name} was deleted during the backup")
-                for pointer in topic.pointers:
-                    each = TopicPartition(topic.name, pointer.partition)
-                    is_moving = pointer.manifest and pointer.folder != folder
-                    if each not in ends or is_moving or each in erasing:
-                        continue
-                    left[each] = min(left[each], max(0, ends[each] - pointer.end_offset))
-                    if not left[each]:
-                        if not pointer.manifest:
-                            raise MismatchError(f"the records of {each} were deleted during the backup")
-                        pointers[each] = pointer
-                        del ends[each]
+            for each, pointer in (await self._pointers(point, ends, folder)).items():
+                left[each] = min(left[each], max(0, ends[each] - pointer.end_offset))
+                if not left[each]:
+                    pointers[each] = pointer
+                    del ends[each]
             self._on_upload(offsets - sum(left.values()), offsets)
         self._progress(total, total)
         return pointers
+
+    async def _pointers(
+        self, point: RestorePoint, ends: Mapping[TopicPartition, int], folder: str
+    ) -> dict[TopicPartition, TierRecord]:
+        """Return the current pointers of the partitions in `ends`, unless they are moving to `folder`."""
+        ids, found = {each.topic: each.topic_id for each in point.topics}, {}
+        for topic in (await tiers.describe_tier(self._client, sorted({it.topic for it in ends}))).topics:
+            if topic.topic_id != ids.get(topic.name):
+                raise UnknownTopicError(f"topic {topic.name} was deleted during the backup")
+            for pointer in topic.pointers:
+                each = TopicPartition(topic.name, pointer.partition)
+                if each not in ends or (pointer.manifest and pointer.folder != folder):
+                    continue
+                if not pointer.manifest and pointer.end_offset >= ends[each]:
+                    raise MismatchError(f"the records of {each} were deleted during the backup")
+                found[each] = pointer
+        return found
 
     async def _describe(
         self,
@@ -313,6 +439,10 @@ class _Creation:
 
 def _is_local(topic: str) -> bool:
     return topic.startswith((STATE_PREFIX, DRILL_PREFIX))
+
+
+def _has_compaction_lag(topic: TopicInfo) -> bool:
+    return any(each.name == "max_compaction_lag_ms" and each.value != "-1" for each in topic.settings)
 
 
 def _settings_of(topic: TopicInfo) -> dict[str, str]:

@@ -51,6 +51,8 @@ class BackupInfo:
     """From when the brokers may delete its objects, by the delete delay. None for a copy."""
     is_partial: bool = False
     """Whether it lacks topics of its cluster, because they were not selected or ACLs hid them."""
+    unerased_topics: list[str] = field(default_factory=list)
+    """The topics with `max_compaction_lag_ms` of which it may hold values that compaction had removed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -97,6 +97,7 @@ def info_of(name: str, backup: StoredBackup) -> BackupInfo:
         list(backup.warnings),
         expires_ms=backup.expires_ms or None,
         is_partial=bool(backup.scope.left_out) or backup.scope.has_hidden_topics,
+        unerased_topics=list(backup.unerased_topics),
     )
 
 

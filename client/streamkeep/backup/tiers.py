@@ -60,10 +60,13 @@ async def take_point(client: Client, request: TakeRestorePointRequest) -> Restor
     return response.point
 
 
-async def upload_now(client: Client, ends: Mapping[TopicPartition, int]) -> set[TopicPartition]:
+async def upload_now(
+    client: Client, ends: Mapping[TopicPartition, int], *, erases: bool
+) -> set[TopicPartition]:
     """Ask the leaders to upload each partition up to its offset in `ends`. This does not wait for them.
 
-    Returns the partitions whose objects are being replaced, because they have records that must be erased.
+    With `erases`, they also replace the objects that have records which must be erased. Returns the
+    partitions in which that has yet to be finished.
     """
 
     async def ask(address: str, asked: list[Asked[int]], call_s: float) -> Sequence[RequestedUpload]:
@@ -71,7 +74,7 @@ async def upload_now(client: Client, ends: Mapping[TopicPartition, int]) -> set[
         for each in asked:
             number = each.topic_partition.partition
             request.partitions.add(
-                topic_id=each.topic_id, partition=number, end_offset=each.question, erases=True
+                topic_id=each.topic_id, partition=number, end_offset=each.question, erases=erases
             )
         return (await client.call_broker(address, methods.UPLOAD_NOW, request, timeout_s=call_s)).partitions
 

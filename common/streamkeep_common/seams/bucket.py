@@ -35,6 +35,10 @@ class BucketDeniedError(BucketError):
     """The bucket refused the credentials or the request. An operator must act before a retry can succeed."""
 
 
+class ObjectArchivedError(BucketDeniedError):
+    """The object is in an archive storage class, and cannot be read until an operator has restored it."""
+
+
 class ObjectMissingError(BucketError):
     """The bucket answered that it has no object of this name."""
 
@@ -133,6 +137,13 @@ def folder_prefix(folder: str) -> str:
 
 def missing_object(url: str, name: str) -> ObjectMissingError:
     return ObjectMissingError(f"object {url}/{name} is missing")
+
+
+def archived_object(url: str, name: str) -> ObjectArchivedError:
+    return ObjectArchivedError(
+        f"object {url}/{name} is archived and cannot be read; restore it to an online storage class, and "
+        "remove the lifecycle rule that archives it"
+    )
 
 
 def short_object(url: str, name: str, end: int) -> ObjectDamagedError:

@@ -13,10 +13,12 @@ from typing import Final, NamedTuple
 from streamkeep_common.tier.names import is_object_name, parse_manifest_name
 from streamkeep_common.tier.sealing import DamagedObjectError, unseal
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
-from streamkeep_proto.v1.tier_pb2 import TierManifest
+from streamkeep_proto.v1.tier_pb2 import TierEntry, TierManifest
 
 FEWEST_IN_BASE: Final = 16
 MOST_IN_BASE: Final = 1_024
+SMALLEST_ARCHIVED_BYTES: Final = 128 * 1_024
+"""By default, the lifecycle rules of S3 leave smaller objects alone."""
 
 
 class Part(NamedTuple):
@@ -144,6 +146,12 @@ def pointer_to(manifest: TierManifest, generation: int) -> TierRecord:
 def entry_number(manifest: TierManifest, offset: int) -> int:
     """Return the position in `manifest.objects` of the object that contains `offset`."""
     return bisect_right(manifest.objects, offset, key=lambda entry: entry.end_offset)
+
+
+def first_to_be_archived(entries: Sequence[TierEntry]) -> list[TierEntry]:
+    """Return the one or two of a partition's objects that a rule which archives by age reaches first."""
+    large = next((each for each in entries if each.size_bytes >= SMALLEST_ARCHIVED_BYTES), None)
+    return list(entries[:1]) if large is None or large == entries[0] else [entries[0], large]
 
 
 def epoch_at(manifest: TierManifest, offset: int) -> int:

@@ -1,6 +1,6 @@
 """The names of folders and objects in a bucket. A key is a folder, a slash and a name.
 
-Every attempt to write draws a new random token, so no name ever has two contents.
+Every upload draws a new random token, so no name ever has two contents.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ class ManifestName(NamedTuple):
     """The parts of a manifest's name, from which a listing alone shows a partition's history.
 
     `parent` is the token of the manifest that this one replaces, and `parent_ms` is when that was committed.
+    During a fresh upload and at its end, the parent is the manifest that was current when it began.
     """
 
     generation: int

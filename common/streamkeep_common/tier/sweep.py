@@ -47,6 +47,7 @@ def foreign_manifest(names: Iterable[str], history: Collection[Committed]) -> Ma
     whose history has been swept.
     """
     tokens = {each.name.token for each in history}
+    tokens.update(each.name.parent for each in history)  # the manifests beside a fresh upload share theirs
     oldest = min((each.name.generation for each in history), default=1)
     strangers = (each for each in manifests_in(names) if each.generation > oldest)
     return next((each for each in strangers if each.parent not in tokens), None)

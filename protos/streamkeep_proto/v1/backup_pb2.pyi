@@ -42,6 +42,7 @@ class StoredBackup(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
     SCOPE_FIELD_NUMBER: _builtins.int
+    UNERASED_TOPICS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     """1. A reader refuses a greater version."""
     size_bytes: _builtins.int
@@ -78,6 +79,12 @@ class StoredBackup(_message.Message):
     def scope(self) -> Global___BackupScope:
         """What it has of its cluster; absent = unknown, because an earlier release made it."""
 
+    @_builtins.property
+    def unerased_topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The topics with `max_compaction_lag_ms` that were not uploaded afresh in time, sorted. Their objects may have
+        values that compaction had already removed.
+        """
+
     def __init__(
         self,
         *,
@@ -91,10 +98,11 @@ class StoredBackup(_message.Message):
         size_bytes: _builtins.int = ...,
         expires_ms: _builtins.int = ...,
         scope: Global___BackupScope | None = ...,
+        unerased_topics: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point", "scope", b"scope"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "expires_ms", b"expires_ms", "point", b"point", "quotas", b"quotas", "scope", b"scope", "size_bytes", b"size_bytes", "topics", b"topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "expires_ms", b"expires_ms", "point", b"point", "quotas", b"quotas", "scope", b"scope", "size_bytes", b"size_bytes", "topics", b"topics", "unerased_topics", b"unerased_topics", "users", b"users", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

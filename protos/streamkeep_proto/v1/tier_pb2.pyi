@@ -371,6 +371,7 @@ class DescribeUploadsResponse(_message.Message):
     BUCKET_PROBLEM_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     SWEEP_PROBLEM_FIELD_NUMBER: _builtins.int
+    FOLLOWERS_FIELD_NUMBER: _builtins.int
     bucket_problem: _builtins.str
     """Why this broker cannot use the bucket, such as a missing library, credential or marker, or a download that has
     just failed; empty = no problem.
@@ -381,20 +382,59 @@ class DescribeUploadsResponse(_message.Message):
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionUploads]:
         """The partitions that it leads and that have `tier=on` or a pointer, sorted by topic and partition."""
 
+    @_builtins.property
+    def followers(self) -> _containers.RepeatedCompositeFieldContainer[Global___FollowerTier]:
+        """Its other replicas of tiered partitions. Brokers before 0.7.0 report none."""
+
     def __init__(
         self,
         *,
         bucket_problem: _builtins.str = ...,
         partitions: _abc.Iterable[Global___PartitionUploads] | None = ...,
         sweep_problem: _builtins.str = ...,
+        followers: _abc.Iterable[Global___FollowerTier] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bucket_problem", b"bucket_problem", "partitions", b"partitions", "sweep_problem", b"sweep_problem"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bucket_problem", b"bucket_problem", "followers", b"followers", "partitions", b"partitions", "sweep_problem", b"sweep_problem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeUploadsResponse: _TypeAlias = DescribeUploadsResponse  # noqa: Y015
+
+@_typing.final
+class FollowerTier(_message.Message):
+    """A replica of a tiered partition that its broker does not lead."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LOCAL_BYTES_FIELD_NUMBER: _builtins.int
+    READ_PROBLEM_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    local_bytes: _builtins.int
+    """The size of its segment files."""
+    read_problem: _builtins.str
+    """As in PartitionUploads. The replica may have met the object while it was the leader."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        local_bytes: _builtins.int = ...,
+        read_problem: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["local_bytes", b"local_bytes", "partition", b"partition", "read_problem", b"read_problem", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FollowerTier: _TypeAlias = FollowerTier  # noqa: Y015
 
 @_typing.final
 class PartitionUploads(_message.Message):

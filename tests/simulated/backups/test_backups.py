@@ -41,7 +41,12 @@ from tests.support.waiting import eventually
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_every_backup_restores_its_point_exactly(seed):
-    run_seed(seed)
+    run_seed(seed, has_bad_bucket=False)
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_backups_in_a_bucket_that_is_merely_bad_succeed_and_restore_whole(seed):
+    assert run_seed(seed, has_bad_bucket=True).counts["backup with fresh objects"]
 
 
 async def three_objects(world):

@@ -42,6 +42,7 @@ def replay(*, cached_blocks, pause_s, window_bytes, damage=lambda data: data):
             await world.sleep(20)
             logs = {key: damage(data) for key, data in bucket.objects.items() if key.endswith(".log")}
             bucket.objects.update(logs)
+            tiers.store.downloaded_bytes = 0  # the objects were verified before their release
             async with Consumer(client, fetch_buffer_bytes=PARTITIONS * window_bytes) as consumer:
                 partitions = await consumer.partitions_for("t")
                 await consumer.assign(dict.fromkeys(partitions, "earliest"))

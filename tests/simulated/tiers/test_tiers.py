@@ -17,7 +17,12 @@ from tests.simulator.tiers.story import run_seed
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_tiered_topic_stays_one_log_under_faults(seed):
-    assert run_seed(seed).counts["released"]
+    assert run_seed(seed, has_bad_bucket=False).counts["released"]
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_backups_erasure_and_local_retention_go_on_in_a_bucket_that_is_merely_bad(seed):
+    assert run_seed(seed, has_bad_bucket=True).counts["backup with fresh objects"]
 
 
 @pytest.mark.parametrize("scene", SCENES + ACCIDENTS)

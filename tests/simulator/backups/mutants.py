@@ -1,6 +1,7 @@
 """Backup and restore, broken on purpose."""
 
 from contextlib import contextmanager
+from functools import partial
 from unittest.mock import AsyncMock, patch
 
 from streamkeep.backup import plans, restoring, tiers
@@ -79,7 +80,7 @@ _OF_MIRRORS = tuple(
 )
 
 MUTANTS = _OF_MIRRORS + tuple(
-    Mutant(name, mistake, break_it, lambda seed: look_with(run_seed, seed))
+    Mutant(name, mistake, break_it, lambda seed: look_with(partial(run_seed, has_bad_bucket=False), seed))
     for name, mistake, break_it in (
         ("backup-no-lease", "a backup lets records be deleted before they are uploaded", take_no_lease),
         ("restore-new-origin", "a restored topic gets a new origin id", forget_origin_ids),

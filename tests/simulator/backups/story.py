@@ -3,6 +3,8 @@
 Transaction n writes n to both partitions of `log`, to the compacted `table` and to `scratch`, and commits n
 as the offset of the group `g`. Then it deletes the older records of `scratch`, as Streams does with a
 repartition topic. Another producer keeps transactions open and aborts them.
+
+Some seeds have only a bucket that is bad for the whole run instead, and restore every backup.
 """
 
 import asyncio
@@ -22,6 +24,7 @@ from streamkeep_common.records import decode_batch
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_coordinator.storage.force import recover_by_force
 from streamkeep_proto.v1.records_pb2 import LogSegment
+from tests.simulator import bad_bucket
 from tests.simulator.backups.world import few_partitions, started
 from tests.simulator.bucket import BucketFaults
 from tests.simulator.recovery.copies import restore, take_copy
@@ -37,6 +40,7 @@ ERASED = "a new backup omits the values that compaction has removed"
 REQUIRED = (
     *("restore killed", "backup killed", "broker killed", "recovered", "disks restored", "object lost"),
     *("rows stored", "erased"),
+    *bad_bucket.REQUIRED,
 )
 FAULTS = BucketFaults(failure=0.05, lost_response=0.05, late=0.03, slow=0.03, late_s=1.0)
 KEYS = 3
@@ -293,6 +297,32 @@ async def story(simulation):
     return Result.of(simulation)
 
 
-def run_seed(seed, *, keep_trace=False):
-    """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=few_partitions(), keep_trace=keep_trace, has_rows=True)
+async def story_of_a_bad_bucket(simulation):
+    numbers, brokers = count(), simulation.rng("story").choice([1, 3])
+
+    async def restored(name, archive, topic):
+        copy = f"{topic}-{next(numbers)}"
+        await restore_backup(world.west.client, archive, name, topics=[topic], rename_to=copy, skip=0)
+        return (await world.west.records(copy))[0]
+
+    async def check(name, archive, rows, clicks):
+        table = {each.key: each.value for each in await restored(name, archive, bad_bucket.TABLE)}
+        require(rows.items() <= table.items(), EXACT, f"the table of {name} lacks rows, or has older ones")
+        stream = [each.value for each in await restored(name, archive, bad_bucket.STREAM)]
+        require(stream[: len(clicks)] == clicks, EXACT, f"{name} has {stream} instead of {clicks}")
+
+    async with started(simulation, brokers=brokers, compaction_check_ms="1s") as world:
+        await bad_bucket.BadBucket(simulation, world.east.cluster, world.east.client, world.bucket).play(
+            check
+        )
+    return Result.of(simulation)
+
+
+def run_seed(seed, *, keep_trace=False, has_bad_bucket=None):
+    """Raises SeedFailedError. Without `has_bad_bucket`, the seed decides that."""
+
+    async def chosen(simulation):
+        is_bad = bad_bucket.is_chosen(simulation) if has_bad_bucket is None else has_bad_bucket
+        return await (story_of_a_bad_bucket if is_bad else story)(simulation)
+
+    return run_story(seed, chosen, shortened=few_partitions(), keep_trace=keep_trace, has_rows=True)

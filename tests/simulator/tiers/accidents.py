@@ -14,6 +14,7 @@ from streamkeep.backup import apply_retention, preview_retention
 from streamkeep.errors import InvalidRequestError, TimedOutError
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier.audit import AUDIT_S
+from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_common import methods
 from streamkeep_common.seams.bucket import BucketDeniedError
 from streamkeep_proto.v1.broker_pb2 import EPOCH_END, ListOffsetsRequest
@@ -129,6 +130,8 @@ async def newer_disks_keep_what_they_released_when_the_bucket_is_ignored(world):
 
 async def led_by_the_replica_that_has_most(world, *, more_records=1):
     """Upload 100 records. Only the leader keeps those after the first 40, as its segment is longer."""
+    # The leader has its segment for only a moment otherwise, unless it runs an earlier release.
+    world.patches.enter_context(patch.object(PartitionTier, "roll_if_uploaded", lambda _: None))
     await offloaded(world, 40, segment_bytes="1000000")
     await world.admin.alter_topic_settings(T, set={"tier_upload_ms": "1h", "local_retention_bytes": "-1"})
     await asyncio.sleep(1)

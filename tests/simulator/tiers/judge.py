@@ -200,5 +200,7 @@ class Judge:
         for replaced_s, keys in self._replaced_s.values():
             needed |= keys if replaced_s is None else set()
         return sorted(
-            key for key in self._bucket.objects if key not in needed and not key.endswith(".marker")
+            key
+            for key in self._bucket.objects
+            if key not in needed and not key.endswith((".marker", ".backup"))
         )

@@ -1,18 +1,22 @@
 """One seed: plain, transactional and keyed writers and a rereading consumer on tiered topics, under faults
 of the bucket, the servers and the network; then an accident with its procedure, and the verdict.
+
+Some seeds have only a bucket that is bad for the whole run instead.
 """
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 from streamkeep import AtTime
-from streamkeep.backup import apply_retention
+from streamkeep.backup import apply_retention, verify_backup
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
+from tests.simulator import bad_bucket
 from tests.simulator.bucket import ALL_FAULTS
 from tests.simulator.retention import readers
 from tests.simulator.seed_run import Result, run_story
 from tests.simulator.tiers.faults import ServerFaults
-from tests.simulator.tiers.judge import ERASED, HANDS_OFF, NO_WAIT, SAME
+from tests.simulator.tiers.judge import BACKUPS, ERASED, HANDS_OFF, NO_WAIT, SAME
 from tests.simulator.tiers.world import COMPACTED, TIERED, TiersWorld, shortened
 from tests.simulator.violation import require
 
@@ -22,6 +26,7 @@ PARTITIONS = (("events", 0), ("events", 1), ("expiring", 0))
 REQUIRED = (
     "rows stored",
     *readers.REQUIRED,
+    *bad_bucket.REQUIRED,
     *("released", "swept", "aborted batch uploaded", "reread", "records deleted", "expired", "follower read"),
     *("killed", "power cut", "disk replaced", "paused", "cut off", "coordinator killed"),
     *("bucket stalled", "bucket down", "tier off", "erased"),
@@ -261,12 +266,25 @@ class Story(ServerFaults):
         require(found == max(times, key=times.get), SAME, f"the latest record is not at offset {found}")
 
 
-async def story(simulation):
+async def play_with_a_bad_bucket(world):
+    async def verify(name, archive, _rows, _clicks):
+        problems = (await verify_backup(archive, name)).problems
+        require(not problems, BACKUPS, str(problems))
+
+    await bad_bucket.BadBucket(world.simulation, world.cluster, world.client, world.bucket).play(verify)
+    await world.check_no_orphans()
+
+
+async def story(simulation, *, has_bad_bucket=None):
     async with TiersWorld(simulation).running() as world:
-        await Story(world).play()
+        if bad_bucket.is_chosen(simulation) if has_bad_bucket is None else has_bad_bucket:
+            await play_with_a_bad_bucket(world)
+        else:
+            await Story(world).play()
     return Result.of(simulation)
 
 
-def run_seed(seed, *, keep_trace=False):
-    """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace, has_rows=True)
+def run_seed(seed, *, keep_trace=False, has_bad_bucket=None):
+    """Raises SeedFailedError. Without `has_bad_bucket`, the seed decides that."""
+    chosen = partial(story, has_bad_bucket=has_bad_bucket)
+    return run_story(seed, chosen, shortened=shortened(), keep_trace=keep_trace, has_rows=True)

@@ -10,7 +10,7 @@ from streamkeep import Admin, Consumer, Producer
 from streamkeep.errors import OffsetOutOfRangeError
 from streamkeep_broker.log.directories.inventory import take_inventory
 from streamkeep_broker.replication.reports import ReplicaReports
-from streamkeep_broker.tier import sweeper, uploading
+from streamkeep_broker.tier import releasing, sweeper, uploading
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import ENABLE_TIER
 from streamkeep_common.tier import manifests
@@ -49,6 +49,7 @@ def shortened():
     with small_internal_topics(), ExitStack() as stack:
         stack.enter_context(patch.object(uploading, "OBJECT_BYTES", 2_500))
         stack.enter_context(patch.object(uploading, "BLOCK_BYTES", 900))
+        stack.enter_context(patch.object(releasing, "BLOCK_BYTES", 900))
         stack.enter_context(patch.object(manifests, "FEWEST_IN_BASE", 2))
         stack.enter_context(patch.object(sweeper, "LATE_REQUEST_MS", 35_000))
         yield
@@ -66,6 +67,8 @@ class TiersWorld:
         self.damaged = []
         self.replica_checks = []
         """Further checks, each of which is given every log again and again."""
+        self.patches = ExitStack()
+        """Patches that last until the world ends."""
         self._violation = None
         self._numbers = count()
         self._checks_at_s = 0.0
@@ -82,7 +85,7 @@ class TiersWorld:
         self.simulation.loop.after_step = lambda _: self._guarded(task, self._watch)
         self.bucket.on_change = lambda kind, key: self._guarded(task, self._bucket_changed, kind, key)
         try:
-            with patch.object(ReplicaReports, "damaged", damaged):
+            with patch.object(ReplicaReports, "damaged", damaged), self.patches:
                 await self.cluster.start()
                 async with self.cluster.client() as self.client, Admin(self.client) as self.admin:
                     await self.enable()

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from contextlib import aclosing
 from dataclasses import asdict
 from itertools import accumulate
+from typing import NamedTuple
 
 from streamkeep_broker.log.background.heavy_work import HeavyWork, WorkEndedError
 from streamkeep_broker.log.background.scrub import ScrubTask
@@ -34,6 +35,14 @@ BEGINS_AFTER_S = 600.0
 """The delay before the first scan, so that it does not compete with startup."""
 
 _logger = logging.getLogger(__name__)
+
+
+class FoundDamage(NamedTuple):
+    """Corruption that lies in one of `segments`, and affects the records from `offset` on at the earliest."""
+
+    reason: str
+    offset: int
+    segments: list[Segment]
 
 
 class Scrubber:
@@ -97,19 +106,24 @@ class Scrubber:
 
     async def scrub(self, log: PartitionLog) -> None:
         """Verify the checksums of the log's segments, and mark the replica as damaged if one is wrong."""
-        offset, end_offset = log.log_start_offset, log.flushed_end_offset
+        if found := await self.find_damage(log, log.log_start_offset, rate_bytes=self._rate_bytes):
+            log.owner.log_damaged(found.reason)
+
+    async def find_damage(self, log: PartitionLog, offset: int, *, rate_bytes: int) -> FoundDamage | None:
+        """Verify the checksums from `offset` on, up to the first error. Raises OSError or WorkEndedError."""
+        end_offset = log.flushed_end_offset
         while offset < end_offset and (segments := await _next_segments(log, offset)):
-            files = [file_of(each) for each in segments]
-            task = ScrubTask(directory=str(log.path), segments=files, start_offset=log.log_start_offset)
+            files, first = [file_of(each) for each in segments], max(offset, log.log_start_offset)
+            task = ScrubTask(directory=str(log.path), segments=files, start_offset=first)
             offset = segments[-1].next_offset
-            fields = {"kind": SCRUB, "task": asdict(task), "rate_bytes": self._rate_bytes}
+            fields = {"kind": SCRUB, "task": asdict(task), "rate_bytes": rate_bytes}
             async with aclosing(self._heavy_work.do(fields)) as results:
                 result = await anext(results)
             if DAMAGED not in result:
                 self.read_bytes += result["bytes"]
             elif log.still_has(segments):
-                log.owner.log_damaged(result[DAMAGED])
-                return
+                return FoundDamage(result[DAMAGED], first, segments)
+        return None
 
 
 async def _next_segments(log: PartitionLog, offset: int) -> list[Segment]:

@@ -15,6 +15,7 @@ begin-anew                        the intent to discard the whole log (see `full
 mirror                            the latest truncation that a mirror's log has applied (see `cut_epoch`)
 origin                            the first id of a restored or mirrored topic (see `origin_note`)
 tier                              where the log continues in a bucket (see `tier_note`)
+log-damage, tier-damage           damage that was found and is not repaired yet (see `damage_notes`)
 lost                              a marker: this log replaces one whose files were lost
 incomplete                        a marker: the journal could not restore the end of this log
 """

@@ -24,6 +24,7 @@ from streamkeep_common.seams.bucket import (
     BucketUnavailableError,
     ObjectMissingError,
     StoredObject,
+    archived_object,
     check_name,
     check_put,
     check_range,
@@ -49,6 +50,7 @@ _READING: Final = _WRITING | {"read_timeout": timedelta(seconds=30)}
 _LIBRARY_ERRORS: Final = (BaseError, OSError, ValueError)
 _NO_BUCKET: Final = re.compile(r"NoSuchBucket|ContainerNotFound|specified (bucket|container) does not exist")
 _NO_OBJECT: Final = re.compile(r"NoSuchKey|BlobNotFound|No such object|specified blob does not exist")
+_ARCHIVED: Final = re.compile(r"InvalidObjectState|BlobArchived|BlobBeingRehydrated")
 _DENIED: Final = re.compile(r"status code: 40[13]\b|ExpiredToken|InvalidToken")
 _BAD_RANGE: Final = re.compile(r"status code: 416\b|InvalidRange")
 _QUERY: Final = re.compile(r"(https?://[^\s?]*)\?\S*")
@@ -181,6 +183,8 @@ class ObjectStoreBucket:
         # A proxy or a wrong endpoint also answers 404, so only the store's own code proves an absence.
         if action in ("read", "delete") and _NO_OBJECT.search(text) and not _NO_BUCKET.search(text):
             return missing_object(self.url, name)
+        if action == "read" and _ARCHIVED.search(text):
+            return archived_object(self.url, name)
         if end is not None and _BAD_RANGE.search(text):
             return short_object(self.url, name, end)
         is_denied = isinstance(error, PermissionDeniedError | UnauthenticatedError) or _DENIED.search(text)

@@ -29,6 +29,7 @@ RESTORE = f"{RESTORE_LINK_PREFIX}2024-04-01T120000Z-0123456789abcdef"
 STATES = {
     "damaged": of_log(damage="/d/secret-0 has a wrong checksum"),
     "corrupt": of_log(is_corrupt=True),
+    "unreadable": of_log(has_unreadable_records=True),
     "not compacted": of_log(compaction_backlog_bytes=1 << 30),
     "being restored": of_topic(mirror={"state": TOPIC_MIRROR, "link": RESTORE}),
     "held": of_topic(deletion_hold={"cause": HOLD_RECOVERY}),

@@ -1,0 +1,87 @@
+"""Finds out which corrupt logs have lost records that the bucket cannot serve, and remembers that on disk.
+
+Recovery does not read old segments. Without a note, a restart would hide the loss until the next read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import dataclass, field
+from functools import partial
+
+from streamkeep_broker.log.background.heavy_work import WorkEndedError
+from streamkeep_broker.log.background.scrubber import FoundDamage
+from streamkeep_broker.log.directories.damage_notes import IN_LOG, read_damage_note, write_damage_note
+from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.replication.partition import Partition
+from streamkeep_common.seams import Clock
+
+FIRST_PAUSE_S = 0.25
+"""Within this time, a log that other replicas have is usually emptied, and needs no scan."""
+PAUSE_S = 2.0
+
+_logger = logging.getLogger(__name__)
+
+
+@dataclass
+class UnreadableLogs:
+    """The logs in which corruption was found, each until a scan shows that readers get all its records."""
+
+    logs: LogManager
+    clock: Clock
+    _suspects: dict[PartitionLog, FoundDamage | None] = field(default_factory=dict)
+    """Each with what its last scan found, if one has ended."""
+    _has_suspects: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def __contains__(self, log: object) -> bool:
+        return log in self._suspects
+
+    def add(self, log: PartitionLog) -> None:
+        if not log.defects:  # those are reported as such, and recovery finds them again
+            self._suspects.setdefault(log, None)
+            self._has_suspects.set()
+
+    async def run(self) -> None:
+        """Scan the suspects, including those from before a restart, until cancelled."""
+        for log in self.logs:
+            if read_damage_note(self.logs.disk, log.path / IN_LOG):
+                self.add(log)
+        while True:
+            await self._has_suspects.wait()
+            await self.clock.sleep(FIRST_PAUSE_S)
+            for log in list(self._suspects):
+                try:
+                    await self._check(log)
+                except (OSError, WorkEndedError) as error:
+                    _logger.info("could not scan the corrupt log %s, will retry: %s", log.name, error)
+            if self._suspects:
+                await self.clock.sleep(PAUSE_S)
+            else:
+                self._has_suspects.clear()
+
+    async def _check(self, log: PartitionLog) -> None:
+        if self.logs.get(*log.key) is not log or log.defects:
+            del self._suspects[log]
+            return
+        known, offset = self._suspects[log], _only_on_disk_from(log)
+        if log.is_suspended or self.logs.directory_of(log).is_offline:
+            return
+        if known is not None and offset <= known.offset and log.still_has(known.segments):
+            return
+        write_note = partial(write_damage_note, self.logs.disk, log.path / IN_LOG)
+        await log.run(partial(write_note, {"the log may be corrupt from this offset on": offset}))
+        found = self._suspects[log] = await self.logs.scrubber.find_damage(log, offset, rate_bytes=-1)
+        if found is None:
+            await log.run(partial(write_note, {}))
+            del self._suspects[log]
+        elif known is None:
+            log.owner.log_damaged(found.reason)
+
+
+def _only_on_disk_from(log: PartitionLog) -> int:
+    tier = log.owner.tier if isinstance(log.owner, Partition) else None
+    if tier is not None and tier.has_copy(log.log_start_offset):
+        return tier.pointer.end_offset
+    return log.log_start_offset

@@ -1,0 +1,116 @@
+"""Lets the disks give up what local retention no longer needs, once the leader has verified its objects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from streamkeep_broker.log.retention_clock import RetentionClock
+from streamkeep_broker.tier.audit import AGAIN_S, leading_if_checkable
+from streamkeep_broker.tier.downloads import NotReadyError
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.planning import released_offset
+from streamkeep_broker.tier.retries import Retries
+from streamkeep_broker.tier.store import Store
+from streamkeep_common.seams import Clock
+from streamkeep_common.seams.bucket import BucketError
+from streamkeep_common.tasks import run_together
+from streamkeep_common.tier.manifests import entry_number
+from streamkeep_common.tier.objects import BLOCK_BYTES, NO_TIMESTAMP, check_block, check_object, decode_index
+from streamkeep_common.tier.sealing import DamagedObjectError
+from streamkeep_proto.v1.tier_pb2 import TierBlock, TierEntry
+
+PARTITIONS_AT_ONCE = 2
+BLOCKS_AT_ONCE = 3
+TURN_S = 5.0
+"""After this time, a partition with more objects to verify lets the others go first."""
+FAILURES_TOLERATED = 10
+"""How many attempts in a row the bucket may fail before that is reported."""
+
+
+@dataclass(kw_only=True)
+class Releaser:
+    """Raises `Leading.releasable` for the partitions that this broker leads."""
+
+    store: Store
+    retries: Retries
+    clock: Clock
+    retention_clock: RetentionClock
+
+    async def clear_due(self, tiers: Iterable[PartitionTier]) -> None:
+        remaining = iter(tiers)
+        await run_together(*(self._clear_each(remaining) for _ in range(PARTITIONS_AT_ONCE)))
+
+    async def _clear_each(self, tiers: Iterator[PartitionTier]) -> None:
+        for tier in tiers:
+            leading = leading_if_checkable(tier, self.store)
+            if leading is None or not tier.serves or self.clock.monotonic() < leading.release_at_s:
+                continue
+            try:
+                await self._clear(tier, leading)
+            except NotReadyError:
+                continue
+            except BucketError as error:
+                leading.release_at_s = self.clock.monotonic() + 1.0
+                leading.release_failures += 1
+                if leading.release_failures > FAILURES_TOLERATED:
+                    leading.release_problem = f"the disks keep what cannot be verified in the bucket: {error}"
+            except (DamagedObjectError, OSError) as error:
+                leading.release_problem = str(error)
+                leading.release_at_s = self.clock.monotonic() + AGAIN_S
+            else:
+                leading.release_failures, leading.release_problem = 0, ""
+
+    async def _clear(self, tier: PartitionTier, leading: Leading) -> None:
+        log, pointer, manifest = tier.log, tier.pointer, tier.remote.manifest(tier.wake_manager)
+        done = max(pointer.released_offset, leading.releasable[0])
+        wanted = released_offset(log, manifest, self.retention_clock.now_ms())
+        if wanted <= done:
+            return
+        last, repairs = entry_number(manifest, wanted - 1), leading.repairs
+        first = min(entry_number(manifest, max(done, log.log_start_offset)), last)
+        largest_ms = max((it.largest_timestamp_ms for it in manifest.objects[:first]), default=NO_TIMESTAMP)
+        turn_ends_s = self.clock.monotonic() + TURN_S
+        for entry in manifest.objects[first : last + 1]:
+            if not await self._is_intact(tier, entry):
+                return
+            is_replaced = leading.is_repairing or leading.repairs != repairs
+            if is_replaced or tier.pointer.end_offset < pointer.end_offset:
+                return
+            largest_ms = max(largest_ms, entry.largest_timestamp_ms)
+            leading.releasable, leading.release_failures = (min(wanted, entry.end_offset), largest_ms), 0
+            tier.wake_manager()
+            if self.clock.monotonic() >= turn_ends_s:
+                return
+
+    async def _is_intact(self, tier: PartitionTier, entry: TierEntry) -> bool:
+        """Download an object and verify its checksums. Damage is noted in `tier`. Raises BucketError."""
+        if tier.is_suspect(entry):  # the tier looks again by itself, at the damaged block alone
+            return False
+        key, get = tier.remote.key(entry.name), self.retries.of(self.store.get)
+        try:
+            if entry.frames_bytes <= BLOCK_BYTES:
+                await tier.log.run(partial(check_object, entry, await get(key, (0, entry.size_bytes)), key))
+                return True
+            index = decode_index(entry, await get(key, (entry.frames_bytes, entry.size_bytes)), key)
+        except DamagedObjectError as error:
+            tier.note_damage(error, max(entry.base_offset, tier.pointer.start_offset))
+            return False
+        start = tier.pointer.start_offset
+        blocks = (it for it in index.blocks if it.end_offset > start and it.base_offset < entry.end_offset)
+        try:
+            await run_together(*(self._check_blocks(tier, key, blocks) for _ in range(BLOCKS_AT_ONCE)))
+        except DamagedObjectError:
+            return False
+        return True
+
+    async def _check_blocks(self, tier: PartitionTier, key: str, blocks: Iterator[TierBlock]) -> None:
+        for block in blocks:
+            span = block.position, block.position + block.size_bytes
+            try:
+                data = await self.retries.of(self.store.get)(key, span)
+                await tier.log.run(partial(check_block, block, data, key))
+            except DamagedObjectError as error:
+                tier.note_damage(error, max(block.base_offset, tier.pointer.start_offset))
+                raise
