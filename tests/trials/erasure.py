@@ -109,8 +109,11 @@ class Trial:
             await process.wait()
 
     def files_with_marker(self, *patterns):
-        found = []
-        for path in (each for pattern in patterns for each in self.home.glob(pattern)):
+        found, paths = [], None
+        while paths is None:
+            with suppress(FileNotFoundError):  # a broker has removed a directory during the walk
+                paths = [each for pattern in patterns for each in self.home.glob(pattern)]
+        for path in paths:
             with suppress(FileNotFoundError, IsADirectoryError):
                 if self.marker.encode() in path.read_bytes():
                     found.append(str(path.relative_to(self.home)))

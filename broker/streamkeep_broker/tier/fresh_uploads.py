@@ -13,7 +13,8 @@ from random import Random
 from streamkeep_broker.log.background.heavy_work import HeavyWork
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
-from streamkeep_broker.tier.planning import Plan, plan_afresh
+from streamkeep_broker.tier.plan import Plan
+from streamkeep_broker.tier.planning import plan_afresh
 from streamkeep_broker.tier.retries import LEASED_RETRY, UPLOAD_RETRY
 from streamkeep_broker.tier.state import TierState
 from streamkeep_broker.tier.store import Store

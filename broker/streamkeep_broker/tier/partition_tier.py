@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.manager import LogManager
@@ -22,6 +22,7 @@ from streamkeep_broker.tier.state import (
     follows_log_start,
     tier_state,
 )
+from streamkeep_broker.tier.uploading import Upload
 from streamkeep_common.errors import (
     LeaderNotAvailableError,
     NotLeaderError,
@@ -35,9 +36,6 @@ from streamkeep_common.tier.recovery import HELD
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.tier_pb2 import RepairedUploads, TierEntry
-
-if TYPE_CHECKING:
-    from streamkeep_broker.tier.uploading import Upload
 
 RECHECK_S = 15.0
 """How often an object that a reader could not read is tried again, to see whether it was put back."""

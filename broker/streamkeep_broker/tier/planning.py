@@ -13,6 +13,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.tier.elections import contradicts
+from streamkeep_broker.tier.plan import Plan
 from streamkeep_broker.tier.state import follows_log_start
 from streamkeep_common.limits import MIB
 from streamkeep_common.tier.manifests import entry_number
@@ -22,14 +23,6 @@ from streamkeep_proto.v1.tier_pb2 import TierEntry, TierManifest
 
 BYTES_PER_COMMIT = 256 * MIB
 SEGMENTS_PER_COMMIT = 64
-
-
-class Plan(NamedTuple):
-    """The sealed segments to upload from `from_offset` on. With `starts_over`, no older object is kept."""
-
-    from_offset: int
-    segments: Sequence[Segment]
-    starts_over: bool = False
 
 
 class _Extent(NamedTuple):

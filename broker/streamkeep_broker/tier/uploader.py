@@ -16,8 +16,8 @@ from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.erasure import is_erasure_due
 from streamkeep_broker.tier.fresh_uploads import FreshUploads
 from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, Repair
+from streamkeep_broker.tier.plan import Plan
 from streamkeep_broker.tier.planning import (
-    Plan,
     is_manifest_stale,
     plan_again,
     plan_upload,

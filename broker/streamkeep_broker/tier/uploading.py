@@ -7,16 +7,18 @@ from contextlib import aclosing
 from dataclasses import asdict
 from functools import partial
 from random import Random
+from typing import Protocol
 
 from streamkeep_broker.log.background.heavy_work import Fields, HeavyWork
 from streamkeep_broker.log.background.indexing import IndexTask
 from streamkeep_broker.log.background.tasks import DAMAGED, INDEX
 from streamkeep_broker.log.compaction.segment_frames import file_of
+from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.producers.aborted_index import AbortedIndex
 from streamkeep_broker.log.segment.file_cache import FileClosedError
 from streamkeep_broker.log.segment.segment import Segment
-from streamkeep_broker.tier.partition_tier import PartitionTier
-from streamkeep_broker.tier.planning import Plan
+from streamkeep_broker.tier.plan import Plan
+from streamkeep_broker.tier.remote_log import RemoteLog
 from streamkeep_broker.tier.retries import Retries
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.errors import CorruptLogError, StorageFailedError, UnavailableError
@@ -33,6 +35,23 @@ SMALL_BYTES = 4 * MIB
 """Segments of this total size are verified on a thread, since starting a process would cost more."""
 
 
+class UploadedTier(Protocol):
+    """The parts of a `PartitionTier` that an upload uses."""
+
+    log: PartitionLog
+    remote: RemoteLog
+
+    @property
+    def pointer(self) -> TierRecord: ...
+
+    @property
+    def next_parent(self) -> TierRecord: ...
+
+    def leading(self) -> object:
+        """Return the same object for as long as the replica leads in one epoch."""
+        ...
+
+
 class Upload:
     """Writes the next generation of a partition's tier, under names of its own.
 
@@ -42,7 +61,7 @@ class Upload:
 
     def __init__(
         self,
-        tier: PartitionTier,
+        tier: UploadedTier,
         covered: TierManifest,
         plan: Plan,
         parts: Sequence[Part] = (),
