@@ -59,7 +59,7 @@ def restart(app, number, versions, rng):
             return
 
 
-@pytest.mark.parametrize("seed", sorted({*range(int(os.environ.get("SEEDS", "8"))), 121, 152}))
+@pytest.mark.parametrize("seed", sorted({*range(int(os.environ.get("SEEDS", "8"))), 121, 152, 273}))
 def test_no_function_stops_the_application_and_the_tables_equal_those_of_a_fresh_run(seed, monkeypatch):
     monkeypatch.setattr("streamkeep.streams.engine.filling.rows._CHUNK_ROWS", 2)
     rng = Random(seed)

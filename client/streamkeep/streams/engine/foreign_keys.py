@@ -323,6 +323,12 @@ class Results(StatefulOperator):
         self._settle(due)
         return rows
 
+    def will_replace(self, row: JoinedRow | None) -> bool:
+        """Return whether a row has a result that is about to be replaced or deleted. A row without one may
+        never be sent, even if it is pending.
+        """
+        return row is not None and row.awaits_result() and self._config.has_result(row)
+
     def send_when_settled(self, key: bytes) -> None:
         """Have a pending row's result reach the later tables even if it turns out to be unchanged."""
         row: JoinedRow = self.store.peek(key)

@@ -173,7 +173,7 @@ class TableRows:
         self.skipped = []
         for key in keys if self.is_compared else ():
             stored = self.table.store.peek(key)
-            if isinstance(self.table, Results) and stored is not None and stored.awaits_result():
+            if isinstance(self.table, Results) and self.table.will_replace(stored):
                 self.table.send_when_settled(key)
                 self.skipped.append(key)
             # A source table that was filled again lacks the rows that retention has deleted. They still hold.
