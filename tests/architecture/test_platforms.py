@@ -17,11 +17,9 @@ PLATFORM_MODULES = {
     "common/streamkeep_common/server/memory_limit.py",
     "common/streamkeep_common/server/process.py",
     "common/streamkeep_local/system.py",
-    # These read the boot id, and the limit on open files, which macOS has too.
+    # These read the boot id.
     "common/streamkeep_common/seams/memory/disk.py",
     "broker/streamkeep_broker/log/directories/identity.py",
-    "broker/streamkeep_broker/__main__.py",
-    "broker/streamkeep_broker/kafka/server.py",
     # It sets its own limits, and only where the system has them.
     "services/streamkeep_services/registry/checker_child.py",
 }
