@@ -28,12 +28,8 @@ from streamkeep_common.seams.network import (
 )
 from streamkeep_common.seams.opening import Openings
 from streamkeep_common.seams.tcp.resolver import RESOLVER, UnresolvedError, host_of, needs_name_server
-from streamkeep_proto.v1.authentication_pb2 import (
-    CheckAddressRequest,
-    CheckAddressResponse,
-    WhoAmIRequest,
-    WhoAmIResponse,
-)
+from streamkeep_proto.v1.address_pb2 import CheckAddressRequest, CheckAddressResponse
+from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 
 CLOSED: Final = "the channel is closed"
 FIRST_PAUSE_S, MAX_PAUSE_S, OUTAGE_PAUSE_S = 0.05, 0.2, 1.0
@@ -41,7 +37,7 @@ FIRST_PAUSE_S, MAX_PAUSE_S, OUTAGE_PAUSE_S = 0.05, 0.2, 1.0
 
 _WHO_AM_I: Final = UnaryMethod("/streamkeep.v1.AuthenticationService/WhoAmI", WhoAmIRequest, WhoAmIResponse)
 _CHECK_ADDRESS: Final = UnaryMethod(
-    "/streamkeep.v1.AuthenticationService/CheckAddress", CheckAddressRequest, CheckAddressResponse
+    "/streamkeep.v1.AddressService/CheckAddress", CheckAddressRequest, CheckAddressResponse
 )
 
 

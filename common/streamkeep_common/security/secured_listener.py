@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
-from streamkeep_common.methods import AUTHENTICATION_SERVICE, CHECK_ADDRESS, LOGIN
+from streamkeep_common.methods import ADDRESS_SERVICE, AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import (
     CallInfo,
@@ -86,7 +86,8 @@ class SecuredListener:
     async def start(self, network: Network, services: Sequence[Service]) -> None:
         """Start listening. Raises OSError if the address or the TLS files cannot be used."""
         login = Service(AUTHENTICATION_SERVICE, {}, {LOGIN: self._log_in})
-        guarded = [*map(self._guard, services), login]
+        # A client checks the address before it shows its credentials.
+        guarded = [*(each if each.name == ADDRESS_SERVICE else self._guard(each) for each in services), login]
         tls = server_tls(self._settings, self._handshake_failed, self._pending_room)
         self.contexts = None if tls is None else tls.contexts
         self._listener = await network.serve(self._settings.listen, guarded, tls)
@@ -105,20 +106,16 @@ class SecuredListener:
         self._report(CallInfo(peer), "", reason)
 
     def _guard(self, service: Service) -> Service:
-        """Return the service with authentication added to every method but `CheckAddress`.
+        """Return the service with authentication added to every method.
 
         Unary methods are served as streams, which is identical on the wire. Otherwise gRPC would read the
         whole request before the credentials could be checked.
         """
         streams = {method: self._stream(method.path, handler) for method, handler in service.streams.items()}
-        unguarded = {}
         for method, handler in service.unary.items():
-            if method == CHECK_ADDRESS:  # A client asks this before it shows its credentials.
-                unguarded[method] = handler
-            else:
-                as_stream = StreamMethod(method.path, method.request_type, method.response_type)
-                streams[as_stream] = self._call(method.path, handler)
-        return replace(service, unary=unguarded, streams=streams)
+            as_stream = StreamMethod(method.path, method.request_type, method.response_type)
+            streams[as_stream] = self._call(method.path, handler)
+        return replace(service, unary={}, streams=streams)
 
     def _call(self, path: str, handler: UnaryHandler) -> StreamHandler:
         """Return a handler that authenticates the caller and then runs the unary `handler`."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.methods import AUTHENTICATION_SERVICE, CHECK_ADDRESS, WHO_AM_I
+from streamkeep_common.methods import ADDRESS_SERVICE, AUTHENTICATION_SERVICE, CHECK_ADDRESS, WHO_AM_I
 from streamkeep_common.platforms import open_descriptors, open_file_limit
 from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
@@ -23,12 +23,8 @@ from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.server.settings_service import NumberedSettings, settings_service
 from streamkeep_common.settings import Origin, SettingsTable
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
-from streamkeep_proto.v1.authentication_pb2 import (
-    CheckAddressRequest,
-    CheckAddressResponse,
-    WhoAmIRequest,
-    WhoAmIResponse,
-)
+from streamkeep_proto.v1.address_pb2 import CheckAddressRequest, CheckAddressResponse
+from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 
 _logger = logging.getLogger(__name__)
@@ -97,12 +93,11 @@ class Listeners:
         `protocol=kafka`. Raises OSError if an address cannot be bound.
         """
         default, *further = settings
-        identity = Service(
-            AUTHENTICATION_SERVICE,
-            {WHO_AM_I: partial(_who_am_i, image), CHECK_ADDRESS: self._check_address},
-            {},
-        )
-        services = [*services, identity]
+        services = [
+            *services,
+            Service(AUTHENTICATION_SERVICE, {WHO_AM_I: partial(_who_am_i, image)}, {}),
+            Service(ADDRESS_SERVICE, {CHECK_ADDRESS: self._check_address}, {}),
+        ]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
         if any(each.protocol != "kafka" and not each.serves_tls for each in settings):
             self.admission.watch_open_files(open_descriptors)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamkeep_proto/v1/authentication.proto\x12\rstreamkeep.v1\"5\n\x0cLoginRequest\x12\r\n\x05scram\x18\x01 \x01(\t\x12\x16\n\x0eoffers_sha_512\x18\x02 \x01(\x08\"/\n\rLoginResponse\x12\r\n\x05scram\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\",\n\rWhoAmIRequest\x12\x1b\n\x13\x65xpected_cluster_id\x18\x01 \x01(\t\"w\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x11\n\tmechanism\x18\x02 \x01(\t\x12\x0e\n\x06groups\x18\x03 \x03(\t\x12\x12\n\nexpires_ms\x18\x04 \x01(\x03\x12\x1b\n\x13is_expected_cluster\x18\x05 \x01(\x08\"&\n\x13\x43heckAddressRequest\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\"1\n\x14\x43heckAddressResponse\x12\x19\n\x11is_another_server\x18\x01 \x01(\x08\x32\xff\x01\n\x15\x41uthenticationService\x12\x46\n\x05Login\x12\x1b.streamkeep.v1.LoginRequest\x1a\x1c.streamkeep.v1.LoginResponse(\x01\x30\x01\x12\x45\n\x06WhoAmI\x12\x1c.streamkeep.v1.WhoAmIRequest\x1a\x1d.streamkeep.v1.WhoAmIResponse\x12W\n\x0c\x43heckAddress\x12\".streamkeep.v1.CheckAddressRequest\x1a#.streamkeep.v1.CheckAddressResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(streamkeep_proto/v1/authentication.proto\x12\rstreamkeep.v1\"5\n\x0cLoginRequest\x12\r\n\x05scram\x18\x01 \x01(\t\x12\x16\n\x0eoffers_sha_512\x18\x02 \x01(\x08\"/\n\rLoginResponse\x12\r\n\x05scram\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\",\n\rWhoAmIRequest\x12\x1b\n\x13\x65xpected_cluster_id\x18\x01 \x01(\t\"w\n\x0eWhoAmIResponse\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x11\n\tmechanism\x18\x02 \x01(\t\x12\x0e\n\x06groups\x18\x03 \x03(\t\x12\x12\n\nexpires_ms\x18\x04 \x01(\x03\x12\x1b\n\x13is_expected_cluster\x18\x05 \x01(\x08\x32\xa6\x01\n\x15\x41uthenticationService\x12\x46\n\x05Login\x12\x1b.streamkeep.v1.LoginRequest\x1a\x1c.streamkeep.v1.LoginResponse(\x01\x30\x01\x12\x45\n\x06WhoAmI\x12\x1c.streamkeep.v1.WhoAmIRequest\x1a\x1d.streamkeep.v1.WhoAmIResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,10 +39,6 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WHOAMIREQUEST']._serialized_end=207
   _globals['_WHOAMIRESPONSE']._serialized_start=209
   _globals['_WHOAMIRESPONSE']._serialized_end=328
-  _globals['_CHECKADDRESSREQUEST']._serialized_start=330
-  _globals['_CHECKADDRESSREQUEST']._serialized_end=368
-  _globals['_CHECKADDRESSRESPONSE']._serialized_start=370
-  _globals['_CHECKADDRESSRESPONSE']._serialized_end=419
-  _globals['_AUTHENTICATIONSERVICE']._serialized_start=422
-  _globals['_AUTHENTICATIONSERVICE']._serialized_end=677
+  _globals['_AUTHENTICATIONSERVICE']._serialized_start=331
+  _globals['_AUTHENTICATIONSERVICE']._serialized_end=497
 # @@protoc_insertion_point(module_scope)

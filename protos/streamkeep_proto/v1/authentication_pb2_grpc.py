@@ -45,11 +45,6 @@ class AuthenticationServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIResponse.FromString,
                 _registered_method=True)
-        self.CheckAddress = channel.unary_unary(
-                '/streamkeep.v1.AuthenticationService/CheckAddress',
-                request_serializer=streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressRequest.SerializeToString,
-                response_deserializer=streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressResponse.FromString,
-                _registered_method=True)
 
 
 class AuthenticationServiceServicer:
@@ -70,14 +65,6 @@ class AuthenticationServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def CheckAddress(self, request, context):
-        """Tells a client that has dialed a name's last known address whether it has reached the wrong server. It needs no
-        credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_AuthenticationServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -90,11 +77,6 @@ def add_AuthenticationServiceServicer_to_server(servicer, server):
                     servicer.WhoAmI,
                     request_deserializer=streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIResponse.SerializeToString,
-            ),
-            'CheckAddress': grpc.unary_unary_rpc_method_handler(
-                    servicer.CheckAddress,
-                    request_deserializer=streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressRequest.FromString,
-                    response_serializer=streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -152,33 +134,6 @@ class AuthenticationService:
             '/streamkeep.v1.AuthenticationService/WhoAmI',
             streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_authentication__pb2.WhoAmIResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def CheckAddress(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/streamkeep.v1.AuthenticationService/CheckAddress',
-            streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressRequest.SerializeToString,
-            streamkeep__proto_dot_v1_dot_authentication__pb2.CheckAddressResponse.FromString,
             options,
             channel_credentials,
             insecure,

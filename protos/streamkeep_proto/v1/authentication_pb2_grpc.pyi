@@ -47,10 +47,6 @@ class AuthenticationServiceStub:
     """A SCRAM-SHA-256 exchange (RFC 7677) without channel binding: two requests, each with one response."""
     WhoAmI: _grpc.UnaryUnaryMultiCallable[_authentication_pb2.WhoAmIRequest, _authentication_pb2.WhoAmIResponse]
     """Returns the principal as which the caller is authenticated."""
-    CheckAddress: _grpc.UnaryUnaryMultiCallable[_authentication_pb2.CheckAddressRequest, _authentication_pb2.CheckAddressResponse]
-    """Tells a client that has dialed a name's last known address whether it has reached the wrong server. It needs no
-    credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
-    """
 
 @_typing.type_check_only
 class AuthenticationServiceAsyncStub(AuthenticationServiceStub):
@@ -61,10 +57,6 @@ class AuthenticationServiceAsyncStub(AuthenticationServiceStub):
     """A SCRAM-SHA-256 exchange (RFC 7677) without channel binding: two requests, each with one response."""
     WhoAmI: _aio.UnaryUnaryMultiCallable[_authentication_pb2.WhoAmIRequest, _authentication_pb2.WhoAmIResponse]  # type: ignore[assignment]
     """Returns the principal as which the caller is authenticated."""
-    CheckAddress: _aio.UnaryUnaryMultiCallable[_authentication_pb2.CheckAddressRequest, _authentication_pb2.CheckAddressResponse]  # type: ignore[assignment]
-    """Tells a client that has dialed a name's last known address whether it has reached the wrong server. It needs no
-    credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
-    """
 
 class AuthenticationServiceServicer(metaclass=_abc_1.ABCMeta):
     """Password logins, and a way to check credentials."""
@@ -84,15 +76,5 @@ class AuthenticationServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_authentication_pb2.WhoAmIResponse, _abc.Awaitable[_authentication_pb2.WhoAmIResponse]]:
         """Returns the principal as which the caller is authenticated."""
-
-    @_abc_1.abstractmethod
-    def CheckAddress(
-        self,
-        request: _authentication_pb2.CheckAddressRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_authentication_pb2.CheckAddressResponse, _abc.Awaitable[_authentication_pb2.CheckAddressResponse]]:
-        """Tells a client that has dialed a name's last known address whether it has reached the wrong server. It needs no
-        credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
-        """
 
 def add_AuthenticationServiceServicer_to_server(servicer: AuthenticationServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

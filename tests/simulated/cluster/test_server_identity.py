@@ -2,7 +2,7 @@
 
 from streamkeep._cluster.connections import Purpose
 from streamkeep_common.methods import CHECK_ADDRESS
-from streamkeep_proto.v1.authentication_pb2 import CheckAddressRequest
+from streamkeep_proto.v1.address_pb2 import CheckAddressRequest
 from tests.simulator.ward import run_ward
 
 
