@@ -190,12 +190,6 @@ def copy(
     note(f"copied the backup and its {counted(result.objects, 'object')}")
 
 
-def _age_ms(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
-    if text is not None and text.strip()[-1:].isdigit():
-        raise click.BadParameter("an age needs a unit, as in 30d")
-    return Milliseconds(100 * 365 * 86_400_000)(context, parameter, text)
-
-
 @backup.command()
 @click.argument("url")
 @click.option(
@@ -208,7 +202,7 @@ def _age_ms(context: click.Context, parameter: click.Parameter, text: str | None
     "--older-than",
     "older_than_ms",
     metavar="DURATION",
-    callback=_age_ms,
+    callback=Milliseconds(100 * 365 * 86_400_000, needs_unit=True),
     help="Remove only the copies of backups that are older than this, such as 30d.",
 )
 @click.option(

@@ -17,12 +17,16 @@ class Milliseconds:
 
     maximum_ms: int
     minimum_ms: int = 0
+    needs_unit: bool = False
+    """Whether to refuse a bare number, because a mistake would delete something."""
 
     def __call__(self, _context: object, _parameter: object, text: str | None) -> int | None:
         from streamkeep_common.settings.types import duration
 
         if text is None:
             return None
+        if self.needs_unit and text.strip()[-1:].isdigit():
+            raise click.BadParameter("it needs a unit, as in 30d")
         try:
             length_ms = duration(self.minimum_ms, self.maximum_ms).parse(text)
         except ValueError as error:
