@@ -27,8 +27,8 @@ def endpoints(image: ClusterImage, listener: str, *, with_fenced: bool = False) 
     return found
 
 
-def offered_endpoints(image: ClusterImage, listener: str) -> dict[int, Endpoint]:
-    """Return the brokers that Metadata lists. Clients send some requests to any of these, and some to all.
+def offered_endpoints(image: ClusterImage, live: dict[int, Endpoint]) -> dict[int, Endpoint]:
+    """Return the `live` brokers that Metadata lists. Clients send some requests to any, and some to all.
 
     An operator sets a broker aside if clients cannot reach it, so it is left out once it leads nothing.
     """
@@ -37,7 +37,6 @@ def offered_endpoints(image: ClusterImage, listener: str) -> dict[int, Endpoint]
         mark = image.brokers[broker_id].set_aside
         return mark is None or not mark.manual or bool(image.leader_counts.get(broker_id))
 
-    live = endpoints(image, listener)
     return {broker_id: each for broker_id, each in live.items() if is_needed(broker_id)} or live
 
 

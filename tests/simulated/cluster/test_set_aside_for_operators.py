@@ -21,7 +21,7 @@ from streamkeep.errors import (
     UnknownBrokerError,
     UnsupportedFeatureError,
 )
-from streamkeep_broker.kafka.endpoints import controller_id, offered_endpoints
+from streamkeep_broker.kafka.endpoints import controller_id, endpoints, offered_endpoints
 from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
 from tests.simulator.seed_run import until
 from tests.simulator.sickness import PROMISED_S, SICKNESSES
@@ -205,7 +205,7 @@ def test_no_request_waits_for_a_broker_that_is_set_aside(has_only_replica):
         assert not await ward.admin.list_transactions()
         await ward.admin.delete_topic("old")
         await ward.admin.wait_until_deleted("old")
-        offered = offered_endpoints(ward.image, "kafka")
+        offered = offered_endpoints(ward.image, endpoints(ward.image, "kafka"))
         assert (1 in offered, controller_id(ward.image, offered)) == (has_only_replica, 2)
         ward.fabric.heal()
 

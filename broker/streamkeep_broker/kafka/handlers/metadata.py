@@ -51,7 +51,7 @@ class MetadataHandlers(Handlers):
     async def metadata(self, request: MetadataRequest, call: Call) -> MetadataResponse:
         not_created = await self._create_missing(request, call)
         image = self.broker.image()
-        brokers = offered_endpoints(image, call.listener)
+        brokers = offered_endpoints(image, endpoints(image, call.listener))
         found: Iterable[TopicImage | MetadataResponseTopic]
         if request.topics is None or (call.version == 0 and not request.topics):
             found = await select(image.topics.values(), lambda each: call.may(DESCRIBE, TOPIC, each.name))
