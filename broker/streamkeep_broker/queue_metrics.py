@@ -32,6 +32,9 @@ class QueueMetrics:
         )
         self._later = metrics.gauge("queue_later_jobs", "Waiting jobs that are due later", ("queue",))
         self._overdue = metrics.gauge("queue_overdue_jobs", "Waiting jobs whose time has come", ("queue",))
+        self._held_back = metrics.gauge(
+            "queue_held_back_jobs", "Jobs that wait for the rate, or for a handler's pause", ("queue",)
+        )
         self._lateness = metrics.gauge(
             "queue_overdue_seconds", "How late the most overdue job is", ("queue",)
         )
@@ -54,7 +57,7 @@ class QueueMetrics:
         metrics.before_render(self._refresh)
 
     def _refresh(self) -> None:
-        counts = (self._records, self._active, self._later, self._overdue, self._outcomes)
+        counts = (self._records, self._active, self._later, self._overdue, self._held_back, self._outcomes)
         for each in (*counts, self._lateness, self._oldest, self._oldest_lease, self._at_limit):
             each.clear()
         hosted = ((shard.store, queue) for shard in self._host for queue in shard.queues)
@@ -76,6 +79,7 @@ class QueueMetrics:
         add_pace(queue, info, later, now_ms)
         if not may_be_replaced and (active := count_active(queue, info, later)) is not None:
             self._active.labels(info.queue).set(active)
+        self._held_back.labels(info.queue).set(info.pace.held_back)
         self._overdue.labels(info.queue).set(info.overdue)
         self._lateness.labels(info.queue).set(info.overdue_ms / 1000)
         for outcome, count in sorted(info.outcomes.items()):

@@ -17,6 +17,7 @@ from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Problem
+from streamctl.reports.queue_pace import pace_state
 from streamctl.reports.unseen import hidden_offline
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
@@ -87,6 +88,8 @@ class GroupSummary:
     lag_by_topic: Mapping[str, int] = field(default_factory=dict)
     is_partial: bool = False
     """Whether topics were left out. The history is that of the whole group, and must then not be shown."""
+    pace_state: str = ""
+    """Whether the group is a queue that is "limited" or "paused"."""
 
     def within(self, topics: Collection[str]) -> GroupSummary:
         """Return the totals of these topics alone. Their rates and progress are unknown."""
@@ -100,6 +103,7 @@ class GroupSummary:
             rates=None,
             is_overdue=False,
             obstacle="",
+            pace_state="",
             lag_by_topic=seen,
             is_partial=True,
         )
@@ -250,6 +254,7 @@ class Summarizer:
         self._progress.append((reading.time_s, progress))
         while len(self._progress) > 1 and reading.time_s - self._progress[1][0] >= TREND_S:
             self._progress.popleft()
+        paces = {each.queue: pace_state(each) for each in reading.queues}
         return {
             view.info.group: GroupSummary(
                 view.info.group,
@@ -261,6 +266,7 @@ class Summarizer:
                 view.info.group in reading.overdue,
                 reading.overdue.get(view.info.group, ""),
                 _lag_by_topic(view),
+                pace_state=paces.get(view.info.group, ""),
             )
             for view in reading.groups
         }

@@ -196,7 +196,8 @@ def progress_sentence(group: GroupSummary) -> str:
         return f"{subject} {lag if group.topics else ''}reads topics that are hidden from you."
     if not group.lag:
         return f"{subject} has read all records."
-    return f"{subject} is {plural(group.lag, 'record')} behind{_outlook(group)}."
+    outlook = f", and its queue is {group.pace_state}" if group.pace_state else _outlook(group)
+    return f"{subject} is {plural(group.lag, 'record')} behind{outlook}."
 
 
 def _outlook(group: GroupSummary) -> str:
@@ -216,6 +217,10 @@ def _outlook(group: GroupSummary) -> str:
 def progress_cell(group: GroupSummary) -> Shown:
     if group.lag is None or group.is_partial:
         return MISSING
+    return Shown(group.pace_state, tone="idle") if group.pace_state else _progress(group)
+
+
+def _progress(group: GroupSummary) -> Shown:
     if not group.lag or (group.members and not group.is_overdue):
         return Shown("keeping up" if group.lag else "caught up", tone="good")
     if not group.members:

@@ -1,6 +1,7 @@
 """Counts the jobs of queues that a command is about to drop or repeat, and words the warnings.
 
 A queue's offset is only its oldest unfinished job, so the offsets that a command shows do not reveal these.
+Unread jobs are counted by their offsets, which include transaction markers and gaps.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def amount(counts: Sequence[int | None], noun: str, qualifier: str = "") -> str:
 
 
 def unfinished_amount(affected: Collection[Affected], noun: str = "unfinished job") -> str:
-    qualifier = "about " if any(each.is_estimate for each in affected) else ""
+    qualifier = "about " if any(each.is_estimate for each in affected) else "up to "
     return amount([each.unfinished for each in affected], noun, qualifier)
 
 
@@ -131,7 +132,7 @@ async def _has_unhosted_groups(cluster: Cluster) -> bool:
 
 def _all_unfinished(info: QueueInfo) -> str:
     counts = info.backlog, info.leased, info.waiting, info.blocked
-    return amount(counts, "unfinished job", "at least " if info.is_incomplete else "")
+    return amount(counts, "unfinished job", "at least " if info.is_incomplete else "up to ")
 
 
 def _losses(info: QueueInfo, *amounts: str) -> list[str]:

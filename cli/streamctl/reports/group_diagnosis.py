@@ -8,11 +8,13 @@ from dataclasses import asdict, dataclass
 from streamctl.cluster import Cluster
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
 from streamctl.reports.problems import Cause
+from streamctl.reports.queues import describe_queues
 from streamctl.reports.share_groups import queue_problems
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.admin.transactions import OpenTransaction
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_proto.v1.groups_pb2 import (
     CLOSED_BY_PROGRAM,
@@ -59,7 +61,7 @@ class Diagnosis:
     """A consumer group, and the problems that may be slowing it down or blocking it.
 
     The `kind` of each cause is members, processing, partitions, leader, rebalance, retention, topics,
-    transaction or, for a share group, queue.
+    transaction or, for a queue or a share group, queue.
     """
 
     group: GroupView
@@ -94,7 +96,9 @@ async def diagnose_group(cluster: Cluster, name: str) -> Diagnosis:
     except StreamkeepError as error:
         cluster.warn(f"Could not check for open transactions: {error}")
         transactions = []
-    return Diagnosis(view, causes(view, RealClock().now_ms(), transactions))
+    queues = await describe_queues(cluster, [name] if view.info.protocol_type == QUEUE_PROTOCOL_TYPE else [])
+    now_ms = RealClock().now_ms()
+    return Diagnosis(view, [*causes(view, now_ms, transactions), *queue_problems(queues, now_ms)])
 
 
 def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Cause]:
@@ -253,7 +257,8 @@ def _of_topics(view: GroupView) -> Iterator[Cause]:
 def _of_idle_members(view: GroupView) -> Iterator[Cause]:
     idle = [member for member in view.info.members if not member.assigned and not member.target]
     awaits_assignment = view.info.HasField("classic") and view.info.state != GROUP_STABLE
-    if idle and view.partitions and not awaits_assignment and not is_share_group(view.info):
+    shares_partitions = is_share_group(view.info) or view.info.protocol_type == QUEUE_PROTOCOL_TYPE
+    if idle and view.partitions and not awaits_assignment and not shares_partitions:
         partitions, members = len(view.partitions), len(view.info.members)
         yield Cause(
             "partitions",

@@ -35,6 +35,13 @@ def is_limited(info: QueueInfo) -> bool:
     return bool(info.pace.held_back) and not info.pace.pausing_ms
 
 
+def pace_state(info: QueueInfo) -> str:
+    """Return "limited" or "paused" if that is why jobs wait, and otherwise ""."""
+    if info.is_paused or info.pace.paused_for_ms or (info.pace.pausing_ms and info.pace.held_back):
+        return "paused"
+    return "limited" if is_limited(info) else ""
+
+
 def is_prolonged(info: QueueInfo) -> bool:
     return info.pace.pausing_ms >= PROLONGED_MS
 
@@ -55,9 +62,9 @@ def pace_text(info: QueueInfo) -> str:
         )
     if is_limited(info):
         length = seconds_text(pace.held_back * pace.rate.period_ms / pace.rate.jobs / 1_000)
+        outlook = f", so starting {counted(pace.held_back, 'job')} takes {length}"
         return (
-            f"the queue is limited to a rate of {rate_of(info)}, so starting "
-            f"{counted(pace.held_back, 'job')} takes {length}; "
+            f"the queue is limited to a rate of {rate_of(info)}{'' if info.may_count_gaps else outlook}; "
             f"`streamctl queue alter {name} --rate` changes that"
         )
     return f"a handler has paused the queue recently{reason}" if pace.held_back else ""

@@ -319,6 +319,8 @@ def findings(view: QueueView) -> Iterator[str]:
         yield f"the topic deleted {counted(info.expired, 'record')} that the queue had not finished"
     if info.superseded:
         yield f"compaction removed {counted(info.superseded, 'record')} that the queue had not finished"
+    if info.may_count_gaps:
+        yield "the backlog may be too high, because it counts any offsets that an earlier failover skipped"
     if info.is_incomplete:
         yield "the counts may be too low, because the queue does not know the end of every partition yet"
 

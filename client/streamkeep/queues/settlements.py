@@ -74,14 +74,17 @@ class Settlements:
         """
         self._is_forced = True
 
-    def take(self, now_s: float, *, with_unanswered: bool) -> list[Settlement]:
+    def take(self, now_s: float, *, time_ms: int, with_unanswered: bool) -> list[Settlement]:
         """Return the reports of job outcomes (settlements) to send now. `with_unanswered` includes earlier
-        reports that the broker has not confirmed, for resending after a reconnection.
+        reports that the broker has not confirmed, for resending after a reconnection. `time_ms` is the
+        time of day, whereas `now_s` is monotonic.
         """
         taken = [settlement for settlement, _ in self._unanswered] if with_unanswered else []
         if self._open or self._is_forced:
             self._last_sent += 1
             taken.append(_settlement(self._last_sent, self._open))
+            if any(delay_ms for _, _, delay_ms, _ in self._open):
+                taken[-1].time_ms = time_ms
             if self._pause is not None:
                 taken[-1].pause.CopyFrom(self._pause)
                 self._pause = None

@@ -166,9 +166,14 @@ class Settlement(_message.Message):
     REJECTED_FIELD_NUMBER: _builtins.int
     EXHAUSTED_FIELD_NUMBER: _builtins.int
     RELEASE_DUE_TIMES_MS_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
     PAUSE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
+    time_ms: _builtins.int
+    """The member's clock when it made a settlement with delays, in ms since 1970-01-01 UTC; 0 = unknown. It tells a
+    host whose clock has jumped whether that was a fault or a correction.
+    """
     @_builtins.property
     def acknowledged(self) -> Global___OffsetRanges:
         """Records that were processed."""
@@ -231,11 +236,12 @@ class Settlement(_message.Message):
         rejected: Global___OffsetRanges | None = ...,
         exhausted: Global___OffsetRanges | None = ...,
         release_due_times_ms: _abc.Iterable[_builtins.int] | None = ...,
+        time_ms: _builtins.int = ...,
         pause: Global___QueuePause | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "pause", b"pause", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -870,6 +876,7 @@ class QueueInfo(_message.Message):
     OVERDUE_FIELD_NUMBER: _builtins.int
     OVERDUE_MS_FIELD_NUMBER: _builtins.int
     AWAITING_BUCKET_FIELD_NUMBER: _builtins.int
+    MAY_COUNT_GAPS_FIELD_NUMBER: _builtins.int
     PACE_FIELD_NUMBER: _builtins.int
     LETTERS_START_OFFSET_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
@@ -924,6 +931,8 @@ class QueueInfo(_message.Message):
     """How long ago the earliest of those times was, in ms. After a change of host, it may be too low."""
     awaiting_bucket: _builtins.int
     """The part of `overdue` that is only in the bucket, while reading from there fails or takes over 5 s."""
+    may_count_gaps: _builtins.bool
+    """`backlog` may include offsets that an earlier failover or restore has skipped."""
     letters_start_offset: _builtins.int
     """The offset in the dead-letter topic below which the queue has finished its dead letters. Absent if the queue has
     not seen that topic, and from hosts of 0.6.0 and earlier.
@@ -997,12 +1006,13 @@ class QueueInfo(_message.Message):
         overdue: _builtins.int | None = ...,
         overdue_ms: _builtins.int = ...,
         awaiting_bucket: _builtins.int = ...,
+        may_count_gaps: _builtins.bool = ...,
         pace: Global___QueuePaceInfo | None = ...,
         letters_start_offset: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_letters_start_offset", b"_letters_start_offset", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "definition", b"definition", "discarded", b"discarded", "letters_start_offset", b"letters_start_offset", "oldest", b"oldest", "overdue", b"overdue", "pace", b"pace"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_letters_start_offset", b"_letters_start_offset", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "awaiting_bucket", b"awaiting_bucket", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "letters_start_offset", b"letters_start_offset", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "overdue", b"overdue", "overdue_ms", b"overdue_ms", "pace", b"pace", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_active", b"_active", "_discarded", b"_discarded", "_letters_start_offset", b"_letters_start_offset", "_overdue", b"_overdue", "acknowledged", b"acknowledged", "active", b"active", "awaiting_bucket", b"awaiting_bucket", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "dead_lettered", b"dead_lettered", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_near_limit", b"is_near_limit", "is_paused", b"is_paused", "leased", b"leased", "letters_start_offset", b"letters_start_offset", "may_count_gaps", b"may_count_gaps", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "outcomes", b"outcomes", "overdue", b"overdue", "overdue_ms", b"overdue_ms", "pace", b"pace", "partitions", b"partitions", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
     _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015

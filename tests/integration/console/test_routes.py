@@ -63,6 +63,7 @@ CASES = {
     "POST /topics/{topic}/settings": Case(OPERATORS, "setting=retention_ms&value=1d", topic="shop-ROLE"),
     "POST /topics/{topic}/partitions": Case(OPERATORS, "partitions=2", topic="shop-ROLE"),
     "POST /topics/{topic}/delete": Case(OPERATORS, form={"confirm": "shop-ROLE"}, topic="shop-ROLE"),
+    "GET /topics/{topic}/losses": Case(DESCRIBERS),
     "GET /schemas": Case(EVERYONE),
     "GET /schema": Case("", "subject=shop-value"),  # This console has no registry; see test_schemas.py.
     "POST /schemas/check": Case("", "subject=shop-value"),
@@ -78,7 +79,9 @@ CASES = {
         {"plan": json.dumps([{"topic_partition": ["shop", 0], "before": 0, "after": 1, "end": 1}])},
     ),
     "POST /group/delete": Case(OPERATORS, "name=shop-ROLE", {"confirm": "shop-ROLE"}),
+    "GET /group/losses": Case(EVERYONE, "name=shop-jobs"),  # It counts only in the queues that one may see.
     "GET /queues": Case(EVERYONE),
+    "GET /queue/losses": Case("reader operator admin", "name=shop-jobs&until=1"),
     "GET /queue": Case("reader operator admin", "name=shop-jobs"),
     "POST /queue/pause": Case("reader operator admin", "name=shop-jobs"),
     "POST /queue/resume": Case("reader operator admin", "name=shop-jobs"),

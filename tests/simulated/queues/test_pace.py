@@ -150,6 +150,7 @@ def test_an_outage_costs_no_retries_and_health_reports_it():
             await world.described(lambda info: info.pace.paused_for_ms)
             await replace_host(world)
             await asyncio.sleep(10)
+            assert reported(world, "held_back") == [98]
             fields = await fields_of(world)
             assert (len(calls.jobs), fields["state"], reported(world)) == (2, "paused", [0])
             assert fields["pause_reason"].startswith("503") and fields["pause_reason"].isprintable()

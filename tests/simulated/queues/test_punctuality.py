@@ -72,6 +72,32 @@ def test_a_clock_that_is_ahead_lengthens_and_shortens_no_wait(ending):
     on_cluster(story)
 
 
+@pytest.mark.parametrize("ending", ["restarted", "adjusted"])
+@pytest.mark.parametrize("wait", [Retry, Postpone])
+def test_a_slow_clock_that_is_corrected_shortens_no_later_wait(ending, wait):
+    async def story(world):
+        async def handler(_job):
+            ran_s.append(world.now_s())
+            if len(ran_s) == 1:
+                raise wait(after_ms=30_000)
+
+        ran_s, clock = [], world.cluster.brokers[1].machine.clock
+        async with world.working(handler):
+            for step_ms in (-600_000, 600_000):
+                clock.jump(step_ms)
+                await asyncio.sleep(10)
+            await world.send([b"job"])
+            await world.described(lambda info: info.waiting)
+            if ending == "restarted":
+                await restart(world)
+            else:
+                clock.jump(-3_000)
+            await world.until(lambda: len(ran_s) == 2, within_s=40)
+        assert ran_s[1] - ran_s[0] > 29.9
+
+    on_cluster(story)
+
+
 @pytest.mark.parametrize("cause", ["feature level", "order", "clock"])
 def test_waiting_jobs_fall_asleep_once_they_can_and_free_their_queue(cause):
     async def story(world):

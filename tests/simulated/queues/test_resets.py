@@ -50,7 +50,7 @@ def test_a_reset_drops_and_repeats_the_jobs_that_it_has_counted(shift, keeps, re
             await restart(world)
         planned = await reset(world, shift, keeps=keeps)
         assert planned[0].jobs == (dropped, repeated, False)
-        assert (f"drops {dropped} unfinished" in jobs_warning(planned)) == bool(dropped)
+        assert (f"drops up to {dropped} unfinished" in jobs_warning(planned)) == bool(dropped)
         assert (f"{repeated} finished jobs again" in jobs_warning(planned)) == bool(repeated)
         assert min(await run_the_rest(world, [*numbered(JOBS)[dropped:], *[b"now"] * repeated])) >= 0
         assert (await world.drained()).discarded == dropped
@@ -102,7 +102,7 @@ def test_deletions_count_jobs_and_dead_letters_or_say_that_they_could_not():
             await world.described(lambda info: info.dead == 3)
         cluster, before = cluster_of(world), {TopicPartition("t", 0): 50, TopicPartition("q.dead", 0): 2}
         assert await affected_jobs.record_deletion_warnings(cluster, before) == [
-            "The deletion drops 25 unfinished jobs and 2 dead letters of queue 'q'."
+            "The deletion drops up to 25 unfinished jobs and up to 2 dead letters of queue 'q'."
         ]
         assert await affected_jobs.topic_deletion_warnings(cluster, ["other"]) == []
         assert "200 unfinished jobs of" in (await affected_jobs.topic_deletion_warnings(cluster, ["t"]))[0]

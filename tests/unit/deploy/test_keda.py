@@ -149,8 +149,10 @@ def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_hav
         }
         return series | ({f'streamkeep_queue_later_jobs{{{LABELS}, queue="q"}}': later} if later else {})
 
+    held_back = f'streamkeep_queue_held_back_jobs{{{LABELS}, queue="q"}}'
     quiet = [
         queue(later=one),
+        queue(backlog=one) | {held_back: one},
         queue(later=f"1x{MINUTES - 3} 0x2"),
         queue(later=one, backlog=f"0x{MINUTES - 3} 1x2"),
     ]
@@ -160,6 +162,7 @@ def test_a_queue_without_workers_alerts_unless_all_its_jobs_are_due_later_or_hav
         queue(later=one, waiting=f"2x{MINUTES}"),
         queue(later=none, waiting=none, backlog=one),
         queue(),
+        queue(backlog=one) | {held_back: f"1x{MINUTES - 10} 0x9"},
         queue(later=one, active="0 stale"),  # From a host that is cut off.
     ]
     check(tmp_path, [*map(only_firing, quiet), *(only_firing(each, "GroupHasNoMembers") for each in firing)])

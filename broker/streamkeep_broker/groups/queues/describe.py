@@ -11,6 +11,7 @@ from itertools import islice
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.overdue import add_overdue
 from streamkeep_broker.groups.queues.state import PARKED, WAITING
+from streamkeep_common.mirroring import may_precede_unknown_gap
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
 from streamkeep_common.share_groups import owning_group
@@ -33,6 +34,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         definition=queue.definition,
         is_paused=header.is_paused,
         backlog=sum(_backlog(queue, partition) for partition in sources),
+        may_count_gaps=_may_count_gaps(queue),
         undecided=sum(_undecided(queue, partition) for partition in sources),
         is_incomplete=not all(each.is_end_known for each in sources.values()),
         leased=sum(state.records[holder.number] for holder in state.holders.values()),
@@ -98,6 +100,13 @@ def _backlog(queue: HostedQueue, partition: int) -> int:
     if partition == DEAD_LETTERS:
         return queue.dispatcher.letters.count(start, queue.state.header.redrive_offset)
     return queue.dispatcher.count_between(partition, start, queue.reader.sources[partition].high_watermark)
+
+
+def _may_count_gaps(queue: HostedQueue) -> bool:
+    if queue.topic is None or queue.topic.mirror is None:
+        return False
+    unread = (each for each in queue.reader.sources if each != DEAD_LETTERS and _backlog(queue, each))
+    return may_precede_unknown_gap(queue.topic.mirror, {each: queue.cursor(each).offset for each in unread})
 
 
 def _undecided(queue: HostedQueue, partition: int) -> int:

@@ -28,6 +28,7 @@ from streamkeep_broker.groups.queues.state import END, Cursor, QueueState
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
+from streamkeep_broker.log.retention_clock import STEP_S
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnknownTopicError
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.features import (
@@ -348,13 +349,17 @@ class HostedQueue:
         while link.settlements and not (offsets and _touches(link.settlements[0][0], offsets)):
             settlement, count = link.settlements.popleft()
             link.unapplied -= count
-            has_waits = settlement.delays_ms or settlement.release_delays_ms
-            ahead_ms = now_ms - self._environment.retention_clock.now_ms() if has_waits else 0
-            self.dispatcher.settle(member_id, settlement, now_ms, ahead_ms=ahead_ms)
+            self.dispatcher.settle(member_id, settlement, now_ms, ahead_ms=self._ahead_ms(settlement, now_ms))
         if link.held is not None and not link.settlements:
             self.dispatcher.release_except(member_id, [*link.held, *staged])
             link.held = None
         return link.unapplied < unapplied
+
+    def _ahead_ms(self, settlement: Settlement, now_ms: int) -> int:
+        """Return how far the clock has lately jumped ahead. A jump to the member's time was a correction."""
+        if not settlement.time_ms or now_ms - settlement.time_ms <= STEP_S * 1_000:
+            return 0
+        return now_ms - max(settlement.time_ms, self._environment.retention_clock.now_ms())
 
     def _answer(self, member_id: str) -> MemberResponse:
         response = MemberResponse()

@@ -17,6 +17,7 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, progress_sentence, queues_grid
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.reports.affected_jobs import group_deletion_warnings
 from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import (
     Reset,
@@ -141,6 +142,13 @@ async def reset(visit: Visit) -> Done:
         raise CommandError("the plan is malformed; preview the reset again", ExitCode.USAGE) from None
     await apply_resets(visit.cluster, name, planned)
     return Done(f"Reset the offsets of {plural(len(planned), 'partition')}.", group_url(name))
+
+
+@section.route("GET", "/group/losses")
+async def losses(visit: Visit) -> Response:
+    """Count the jobs that deleting the group would drop."""
+    warnings = await group_deletion_warnings(visit.cluster, [visit.required("name")])
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 
 @section.action("/group/delete")

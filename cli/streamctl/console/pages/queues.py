@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
+from starlette.responses import HTMLResponse, Response
+
 from streamctl.console.charts import Chart, history_chart
 from streamctl.console.codecs import AUTO
 from streamctl.console.listing import Grid, Shown, rate_text, url
@@ -16,6 +18,7 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
 from streamctl.reports import queues as reports
+from streamctl.reports.affected_jobs import letters_to_discard
 from streamctl.reports.schedules import readable_schedules, schedules_table, visible_topics
 from streamctl.reports.table import Table
 from streamctl.text import counted
@@ -171,6 +174,14 @@ async def redrive(visit: Visit) -> Done:
     name = visit.required("name")
     count = await visit.cluster.admin.redrive_queue(name, until=visit.number("until"))
     return Done(f"Redriving {counted(count, 'dead letter')}.", url("/queue", name=name))
+
+
+@section.route("GET", "/queue/losses")
+async def losses(visit: Visit) -> Response:
+    """Count the dead letters that would be discarded."""
+    letters = await letters_to_discard(visit.cluster, visit.required("name"), visit.required_number("until"))
+    warnings = [f"This discards {letters}."]
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 
 @section.action("/queue/discard")

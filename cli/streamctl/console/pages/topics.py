@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from starlette.responses import HTMLResponse, Response
+
 from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
 from streamctl.console.listing import Grid, group_url, links, rate_text, size, topic_url
@@ -13,6 +15,7 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.reports.affected_jobs import topic_deletion_warnings
 from streamctl.reports.removed_readers import removal_warning
 from streamctl.reports.retention.notices import holders_table
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
@@ -138,6 +141,14 @@ async def add_partitions(visit: Visit) -> Done:
     return Done(
         f"Topic {visit.topic} now has {plural(total, 'partition')}.", topic_url(visit.topic, "partitions")
     )
+
+
+@section.route("GET", "/topics/{topic}/losses")
+async def losses(visit: Visit) -> Response:
+    """Count the jobs that deleting the topic would drop."""
+    topic = await visit.cluster.topic(visit.topic)
+    warnings = await topic_deletion_warnings(visit.cluster, [topic.name])
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 
 @section.action("/topics/{topic}/delete")

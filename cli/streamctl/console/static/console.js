@@ -289,6 +289,14 @@ async function copy(button) {
   setTimeout(() => (button.textContent = "Copy"), 1500);
 }
 
+function openDialog(dialog) {
+  dialog.showModal();
+  for (const losses of dialog.querySelectorAll("[data-losses]")) {
+    losses.textContent = "Counting the jobs that this would drop…";
+    htmx.trigger(losses, "count");
+  }
+}
+
 function selectRow(row, target) {
   $("#rows [aria-current]")?.removeAttribute("aria-current");
   row.setAttribute("aria-current", "true");
@@ -297,7 +305,7 @@ function selectRow(row, target) {
 
 document.addEventListener("click", ({ target }) => {
   const button = target.closest("button");
-  if (button?.dataset.open) document.getElementById(button.dataset.open).showModal();
+  if (button?.dataset.open) openDialog(document.getElementById(button.dataset.open));
   else if (button?.matches("[data-close]") || target.id === "go-to") target.closest("dialog").close();
   else if (button?.matches("[data-close-detail]")) closeDetail();
   else if (button?.matches("[data-copy]")) copy(button);

@@ -81,7 +81,9 @@ def _notice(kind: HealthKind, reader: Reader, summary: str, command: str = "") -
 
 
 def _amount(reader: Reader, count: int, noun: str) -> str:
-    return f"an unknown number of {noun}s" if reader.policy.trusted(count) is None else counted(count, noun)
+    if reader.may_count_gaps:
+        return f"up to {counted(count, noun)} (counting any offsets that a failover has skipped)"
+    return counted(count, noun)
 
 
 # --- risks ---
@@ -190,8 +192,8 @@ def holder_fields(reader: Reader) -> dict[str, Cell]:
     return {
         "name": reader.name,
         "type": reader.kind or None,
-        "unread_records": reader.policy.trusted(reader.unread_count()) if is_known else None,
-        "retained_records": reader.policy.trusted(sum(overdue.values())) if is_known else None,
+        "unread_records": reader.unread_count() if is_known else None,
+        "retained_records": sum(overdue.values()) if is_known else None,
         "retained_bytes": sum(reader.sizes(overdue)) if has_size else None,
         "state": _state(reader),
     }

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from streamkeep import TopicPartition
-from streamkeep.mirror.operations.plans import DEFAULT_SKIP
 from streamkeep_common.holds import hold_of, stops_compaction
-from streamkeep_common.mirroring import MIRROR_STATES, actual_gap, skipped_offsets
+from streamkeep_common.mirroring import MIRROR_STATES, actual_gap, may_precede_unknown_gap, skipped_offsets
 from streamkeep_common.settings.topic import COMPACT, DELETE, RETAIN_FOR, retained_for
 from streamkeep_common.unread_ages import AgeSearch
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 
 WARNING_RATIO = 0.5
 """A reader is reported once it has used this share of a limit."""
@@ -32,8 +32,7 @@ class Policy(NamedTuple):
     named: tuple[str, ...]
     can_name: bool
     is_mirror: bool
-    has_unknown_gaps: bool = False
-    """Whether an earlier failover may have skipped offsets. The metadata has only the latest one's."""
+    mirror: MirrorRecord | None = None
 
     @classmethod
     def of(cls, topic: TopicInfo, *, can_name: bool) -> Policy:
@@ -53,12 +52,8 @@ class Policy(NamedTuple):
             retained_for(values),
             can_name and RETAIN_FOR in values,
             topic.mirror.state in MIRROR_STATES,
-            topic.mirror.generation > (0 if topic.mirror.state in MIRROR_STATES else 1),
+            topic.mirror,
         )
-
-    def trusted(self, count: int) -> int | None:
-        """Return a number of records that comes from offsets, or None if it may be mostly skipped offsets."""
-        return None if self.has_unknown_gaps and count >= DEFAULT_SKIP else count
 
 
 class Log(NamedTuple):
@@ -112,6 +107,12 @@ class Reader:
     def is_measured(self) -> bool:
         has_failed = any(each.has_failed for each in self.ages.values())
         return len(self.logs) == self.policy.partitions and not (has_failed or self.is_hidden)
+
+    @property
+    def may_count_gaps(self) -> bool:
+        """Whether the counts may include offsets that an earlier failover has skipped."""
+        offsets = {name.partition: offset for name, offset in self.positions().items()}
+        return self.policy.mirror is not None and may_precede_unknown_gap(self.policy.mirror, offsets)
 
     def positions(self) -> dict[TopicPartition, int]:
         """Return the first unread offset of each partition that has one.

@@ -202,7 +202,7 @@ groups:
     for: 1m
     labels: {severity: warning}
     annotations: {summary: "group {{ $labels.group }} has made no progress in a partition of {{ $labels.topic }} for {{ $value | humanizeDuration }}"}
-  # A queue needs no workers while all its jobs are due later, and an autoscaler needs time to start one.
+  # A queue needs no workers while its jobs are due later or a handler has paused it, and an autoscaler needs time to start one.
   # The counts of a host that is cut off are outdated, and it exports no active jobs.
   - alert: StreamkeepGroupHasNoMembers
     expr: >-
@@ -212,6 +212,7 @@ groups:
       min_over_time(streamkeep_queue_records{state="waiting"}[5m]) <= ignoring (state) max_over_time(streamkeep_queue_later_jobs[5m])
       and ignoring (state) min_over_time(streamkeep_queue_records{state="backlog"}[5m]) == 0
       and ignoring (state) last_over_time(streamkeep_queue_active_jobs[1m]), "group", "$1", "queue", "(.*)")
+      unless on (namespace, group) label_replace(max_over_time(streamkeep_queue_held_back_jobs[5m]) > 0, "group", "$1", "queue", "(.*)")
     for: 1m
     labels: {severity: warning}
     annotations: {summary: "group {{ $labels.group }} has no members, and records are waiting in {{ $labels.topic }}"}
