@@ -16,7 +16,7 @@ from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.queues import count_jobs
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.queues import DEAD_LETTERS, PROTOCOL_TYPE
-from streamkeep_common.topics import OFFSETS_TOPIC
+from streamkeep_common.topics import OFFSETS_TOPIC, SCHEDULES_SUFFIX
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -100,6 +100,11 @@ async def group_deletion_warnings(cluster: Cluster, groups: Collection[str]) -> 
             found += _losses(info, _all_unfinished(info), amount([info.dead], "dead letter"))
             if finished := amount([info.acknowledged], "finished job", "up to "):
                 found.append(f"A new queue on topic '{info.definition.topic}' would run {finished} again.")
+        for timers in await _queues(cluster, [each + SCHEDULES_SUFFIX for each in groups]):
+            found.append(
+                f"The schedules in topic '{timers.queue}' stay, and a new queue would continue them; "
+                "`streamctl schedule delete` removes them."
+            )
         return found
 
     return await _or_why_not(find())

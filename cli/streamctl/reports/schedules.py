@@ -51,7 +51,8 @@ async def readable_schedules(
 ) -> list[ScheduleView]:
     """Return the schedules of these queues, and warn of those that cannot be read.
 
-    `topics` are those that the user may describe.
+    `topics` are those that the user may describe. A queue of timers stands for its queue, which may have
+    been deleted.
     """
 
     async def read(queue: str) -> list[ScheduleView]:
@@ -64,7 +65,8 @@ async def readable_schedules(
         cluster.warn(f"The schedules of queue {queue} were not read: {reason}")
         return []
 
-    found = await asyncio.gather(*(read(each) for each in queues if each + SCHEDULES_SUFFIX in topics))
+    names = sorted({*queues, *(each.removesuffix(SCHEDULES_SUFFIX) for each in queues)})
+    found = await asyncio.gather(*(read(each) for each in names if each + SCHEDULES_SUFFIX in topics))
     return [view for views in found for view in views]
 
 
@@ -115,7 +117,7 @@ def schedules_table(views: Sequence[ScheduleView]) -> Table:
 def _row(view: ScheduleView) -> tuple[Cell, ...]:
     info = view.info
     when = f"every {duration_text(view.every_ms)}" if view.every_ms else f"{info.cron} {info.time_zone}"
-    state = Alarming("missed") if view.is_missed else "due" if view.late_ms else "waiting"
+    state = Alarming("missed") if view.is_missed else "due" if view.late_ms else "active"
     return info.queue, info.name, when, _time_text(info.last_tick), _time_text(info.next_tick), state
 
 

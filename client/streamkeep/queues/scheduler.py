@@ -7,7 +7,7 @@ wake one worker. What is enqueued follows from the last timetable, so a repeated
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -24,8 +24,10 @@ from streamkeep.serializers import BYTES
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     AuthorizationFailedError,
+    BatchTooLargeError,
     InconsistentGroupProtocolError,
     InvalidRequestError,
+    MissingKeyError,
     StreamkeepError,
 )
 from streamkeep_common.queues import queue_definition
@@ -43,6 +45,8 @@ WARNING_INTERVAL_S = 60.0
 CLOSE_S = 2.0
 MAX_TIMERS = 1_000
 _MISCONFIGURATIONS = (AuthorizationFailedError, InconsistentGroupProtocolError, InvalidRequestError)
+_SCHEDULE_ERRORS = (BatchTooLargeError, MissingKeyError, ImportError, ValueError)
+"""The topic refuses one schedule's job, or this worker lacks the cron library or the time zone for it."""
 
 _logger = get_logger(__name__)
 
@@ -64,7 +68,7 @@ class Scheduler:
         """The schedules that running workers of another version have declared differently."""
         self._timers: QueueMember | None = None
         self._running: asyncio.Task[None] | None = None
-        self._warned_s = -inf
+        self._warned_s: dict[str, float] = {}
 
     async def start(self) -> None:
         """Declare the schedules and enqueue their due ticks, and then go on in the background.
@@ -110,7 +114,7 @@ class Scheduler:
                 raise
             except Exception as error:  # The worker's other jobs must go on whatever has failed here.
                 if backoff_s == MAX_BACKOFF_S or not isinstance(error, CONFLICTS):
-                    self._warn(error)
+                    self._warn("the periodic jobs", error)
             pause_s = backoff_s * (1 + self._client.rng.random()) / 2
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._worker.stopped.wait(), pause_s)
@@ -169,21 +173,37 @@ class Scheduler:
         if any(each.offset >= (stored.offset or 0) for each in timers):
             return True
         is_overdue = (next_tick_ms(stored.table) or inf) + OVERDUE_MS < self._client.clock.now_ms()
-        return is_overdue or bool(await self._changes(stored))
+        return (is_overdue and not timers) or bool(await self._changes(stored))
 
     async def _update(self, timers: Sequence[AnyJob]) -> None:
+        """Commit all due ticks together, or each schedule's separately if one of them prevents that."""
+        try:
+            await self._commit(timers, skipped=())
+        except _SCHEDULE_ERRORS:
+            (table, _), now_ms = await self._store.read(), self._client.clock.now_ms()
+            skipped = {name for name, each in table.schedules.items() if each.next_tick_ms <= now_ms}
+            await self._commit(timers, skipped)  # Leaves a timer, even if all of them fail.
+            for name in sorted(skipped):
+                try:
+                    await self._commit(timers, skipped - {name})
+                    skipped.remove(name)
+                except _SCHEDULE_ERRORS as error:
+                    self._warn(f"the schedule '{name}'", error)
+
+    async def _commit(self, timers: Sequence[AnyJob], skipped: Collection[str]) -> None:
         """Enqueue the due ticks, and store this worker's declarations, in one transaction."""
         async with self._store.writer() as (writer, stored):
             table, offset = stored
             changes, now_ms, jobs = await self._changes(stored), self._client.clock.now_ms(), []
-            for name in sorted({*table.schedules, *changes}):
+            changes = {name: each for name, each in changes.items() if name not in skipped}
+            for name in sorted({*table.schedules, *changes}.difference(skipped)):
                 ticks = advance(table, name, changes.get(name), now_ms)
                 jobs += [job_record(self._topic, table.schedules[name].job, each) for each in ticks]
                 if ticks:
                     await asyncio.sleep(0)
             # The last timer needs a successor even if no tick is due, as when that is years ahead.
             if jobs or changes or (table.schedules and any(each.offset == offset for each in timers)):
-                await self._store.write(writer, table, now_ms, jobs)
+                await self._store.write(writer, table, now_ms, jobs, skipped)
         if changes:
             _logger.info("queue '%s' now has this worker's schedules %s", self._worker.queue, sorted(changes))
         if not self._has_declared and (others := sorted({*table.schedules} - {*self._declared.schedules})):
@@ -218,11 +238,12 @@ class Scheduler:
             names |= {*declared} - {*found}
         return {name: declared[name] for name in names - held}
 
-    def _warn(self, error: Exception) -> None:
-        if (now_s := self._client.clock.monotonic()) >= self._warned_s + WARNING_INTERVAL_S:
-            self._warned_s = now_s
+    def _warn(self, what: str, error: Exception) -> None:
+        if (now_s := self._client.clock.monotonic()) >= self._warned_s.get(what, -inf) + WARNING_INTERVAL_S:
+            self._warned_s[what] = now_s
             _logger.warning(
-                "this worker cannot enqueue the periodic jobs of queue '%s', and will retry: %s",
+                "this worker cannot enqueue %s of queue '%s', and will retry: %s",
+                what,
                 self._worker.queue,
                 error,
                 exc_info=None if isinstance(error, StreamkeepError) else error,

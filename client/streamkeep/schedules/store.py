@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
@@ -18,7 +18,7 @@ from streamkeep.offsets import Isolation
 from streamkeep.producer.due import with_due
 from streamkeep.producer.producer import Producer
 from streamkeep.producer.record import ProducerRecord
-from streamkeep.schedules.timetable import next_tick_ms
+from streamkeep.schedules.timetable import timer_ms
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     InvalidRequestError,
@@ -128,10 +128,15 @@ class TimetableStore:
             yield producer, await self.read(wait=True)
 
     async def write(
-        self, writer: Producer, table: Timetable, now_ms: int, jobs: Iterable[ProducerRecord[bytes, bytes]]
+        self,
+        writer: Producer,
+        table: Timetable,
+        now_ms: int,
+        jobs: Iterable[ProducerRecord[bytes, bytes]],
+        skipped: Collection[str] = (),
     ) -> None:
         """Store the timetable and the jobs atomically. The timetable's record is due at its next tick."""
-        headers = with_due(None, min(next_tick_ms(table) or now_ms, now_ms + MAX_DELAY_MS))
+        headers = with_due(None, min(timer_ms(table, now_ms, skipped), now_ms + MAX_DELAY_MS))
         value = table.SerializeToString(deterministic=True)
         async with writer.transaction():
             # If this is refused, the transaction has not held up the readers of the jobs' topic.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from hashlib import blake2b
 from itertools import islice
 
@@ -16,10 +16,20 @@ MAX_JOBS = 100
 """The most jobs that one transaction sends for a schedule. The next one continues immediately."""
 MAX_MERGED = 50_000
 """The most ticks of a cron expression that one job stands for, since counting them blocks the event loop."""
+RETRY_MS = 10_000
+"""How soon a schedule whose tick could not be enqueued is tried again."""
 
 
 def next_tick_ms(table: Timetable) -> int | None:
     return min((each.next_tick_ms for each in table.schedules.values()), default=None)
+
+
+def timer_ms(table: Timetable, now_ms: int, skipped: Collection[str]) -> int:
+    """Return when a worker must next look at the timetable, in which the `skipped` schedules stay due."""
+    times_ms = (
+        now_ms + RETRY_MS if name in skipped else it.next_tick_ms for name, it in table.schedules.items()
+    )
+    return min(times_ms, default=now_ms)
 
 
 def differs(stored: StoredSchedule, declared: StoredSchedule) -> bool:

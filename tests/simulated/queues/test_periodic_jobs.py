@@ -2,12 +2,15 @@
 
 import asyncio
 import random
+import sys
 from datetime import timedelta
 
 import pytest
 
 from streamctl.cluster import Cluster
+from streamctl.reports.affected_jobs import group_deletion_warnings
 from streamctl.reports.health import check_health
+from streamctl.reports.schedules import readable_schedules
 from streamkeep import Schedule
 from streamkeep.errors import InvalidRequestError
 from streamkeep.queues.scheduler import CHECK_S
@@ -196,11 +199,47 @@ def test_while_ticks_are_refused_other_jobs_run_and_the_ticks_follow_later(caplo
             await asyncio.sleep(10)
             await world.send([b"plain"])
             await world.until(lambda: jobs[-1].tick is None)
-            assert caplog.text.count("cannot enqueue the periodic jobs") == 1
+            assert caplog.text.count("cannot enqueue the schedule 'beat'") == 1
             await world.admin.alter_topic_settings("t", set={"max_batch_bytes": 100_000})
             await world.until(lambda: jobs[-1].tick)
         assert jobs[-1].tick.count > 3
         assert_each_once([each.tick for each in jobs if each.tick], 2)
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("fault", ["too large", "no key", "no library"])
+def test_a_schedule_that_cannot_be_enqueued_holds_up_neither_the_others_nor_a_start(
+    fault, monkeypatch, caplog
+):
+    async def story(world):
+        good, jobs = [every(4, name=name, key=b"k") for name in "az"], []
+        bad = Schedule("bad", random.Random(1).randbytes(20_000), cron="* * * * *", time_zone="UTC")
+        await declare(world, bad, *good)
+        if fault == "no library":
+            monkeypatch.setitem(sys.modules, "cronsim", None)
+        else:
+            setting = {"max_batch_bytes": 4_096} if fault == "too large" else {"cleanup_policy": "compact"}
+            await world.admin.alter_topic_settings("t", set=setting)
+        await asyncio.sleep(60)
+        for name in "ab":
+            world.spawn_worker(name, into(jobs), schedules=good)
+        await world.until(lambda: len(jobs) >= 8, within_s=28)
+        for name in "az":
+            assert_each_once([each for each in await enqueued(world) if each.schedule == name], 4)
+        assert "cannot enqueue the schedule 'bad'" in caplog.text
+
+    on_cluster(story)
+
+
+def test_the_schedules_that_outlive_their_queue_are_announced_and_listed():
+    async def story(world):
+        await declare(world, every(5))
+        cluster = Cluster(world.client, world.admin, pytest.fail)
+        assert "streamctl schedule delete" in (await group_deletion_warnings(cluster, ["q"]))[-1]
+        await world.admin.delete_queue("q")
+        (view,) = await readable_schedules(cluster, await world.admin.list_queues(), ["t", TIMERS])
+        assert (view.info.queue, view.info.name) == ("q", "beat")
 
     on_cluster(story)
 
