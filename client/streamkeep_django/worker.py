@@ -98,7 +98,7 @@ class TaskHandler:
         if stores_results():
             from streamkeep_django.results.recording import run_recorded
 
-            run = partial(run_recorded, run=run)
+            run = partial(run_recorded, job, run=run)
         try:
             return run(result)
         except BaseException as error:

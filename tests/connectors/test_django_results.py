@@ -40,7 +40,10 @@ def project(cluster, db, tmp_path):
 
 @pytest.mark.parametrize(
     "settings",
-    [{}, {"DATABASE": {"ENGINE": "django.db.backends.sqlite3"}, "USE_TZ": False}],
+    [
+        {},
+        {"DATABASE": {"ENGINE": "django.db.backends.sqlite3", "TEST": {"NAME": "test.db"}}, "USE_TZ": False},
+    ],
     ids=["postgresql", "sqlite"],
 )
 def test_results_keep_their_promises(project, settings):
@@ -63,3 +66,13 @@ def test_a_task_fails_when_it_becomes_a_dead_letter_and_a_redrive_resumes_it(pro
         "refuse FAILED 2 2",
         "crash FAILED 2 1",
     ]
+
+
+@pytest.mark.parametrize(("name", "flag"), [("hang", "--processes=1"), ("hang_async", "--concurrency=2")])
+def test_a_task_that_exceeds_its_time_limit_fails_with_a_timeout(project, name, flag):
+    project.manage("migrate")
+    project.settings["OPTIONS"]["worker"] |= {"max_failures": 1, "max_processing_ms": 2_000}
+    project.run(f"from task_project.result_urls import {name}; {name}.enqueue()")
+    project.work(flag)
+    report = project.run(f"{REPORT}print([each.exception_class_path for each in result.errors[-1:]])")
+    assert f"{name} FAILED" in report and "builtins.TimeoutError" in report

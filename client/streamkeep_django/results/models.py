@@ -8,6 +8,7 @@ SUCCESSFUL  is final, whatever another attempt reports
 
 from __future__ import annotations
 
+import json
 from datetime import datetime
 from traceback import format_exception
 from typing import Any
@@ -54,6 +55,10 @@ class StoredResult(models.Model):
     def __str__(self) -> str:
         return f"{self.task} {self.id}"
 
+    def is_call_of(self, task: str, args: object, kwargs: object) -> bool:
+        """Compare as JSON, in which NaN equals itself."""
+        return json.dumps([self.task, self.args, self.kwargs]) == json.dumps([task, args, kwargs])
+
     def start(self, worker_id: str, now: datetime) -> None:
         """Begin an attempt, unless the task has succeeded or was cancelled."""
         if self.is_cancelled:
@@ -81,11 +86,14 @@ class StoredResult(models.Model):
             self.status = TaskResultStatus.READY
             self._add_error(error)
 
-    def fail(self, error: BaseException, now: datetime) -> None:
-        """Give the task up. `error` is added unless the last attempt has recorded its own."""
+    def fail(self, error: BaseException, now: datetime, *, was_interrupted: bool = False) -> None:
+        """Give the task up. `error` is added unless the last attempt has recorded its own.
+
+        An attempt that was interrupted has recorded at most its cancellation, without the reason.
+        """
         if self.status in (TaskResultStatus.SUCCESSFUL, TaskResultStatus.FAILED):
             return
-        if self.status == TaskResultStatus.RUNNING or not self.errors:
+        if was_interrupted or self.status == TaskResultStatus.RUNNING or not self.errors:
             self._add_error(error)
         self.status, self.finished_at, self.settled_at = TaskResultStatus.FAILED, now, now
 

@@ -8,7 +8,14 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from django.db import InterfaceError, OperationalError, close_old_connections, connections
+from django.db import (
+    InterfaceError,
+    InternalError,
+    OperationalError,
+    ProgrammingError,
+    close_old_connections,
+    connections,
+)
 from django.tasks import TaskResult, TaskResultStatus
 from django.utils import timezone
 from django.utils.json import normalize_json
@@ -24,13 +31,14 @@ RETRY_S = 2.0
 """How long to wait for a database that does not answer."""
 SAVE_RETRIES = 15
 
-_OUTAGES = (InterfaceError, OperationalError)
+_OUTAGES = (InterfaceError, InternalError, OperationalError, ProgrammingError)
+"""The errors that no task causes: the database is down or read-only, or refuses access to the table."""
 _logger = get_logger("streamkeep.django")
 
 
-def run_recorded(started: TaskResult, run: Callable[[TaskResult], object]) -> object:
+def run_recorded(job: AnyJob, started: TaskResult, run: Callable[[TaskResult], object]) -> object:
     """Run an attempt and store its outcome. A task that has succeeded or was cancelled is skipped."""
-    row = _start(started)
+    row = _start(job, started)
     if row.status != TaskResultStatus.RUNNING:
         reason = "was cancelled" if row.is_cancelled else "has already succeeded"
         _logger.info("skipping the task %s with the id %s, which %s", row.task, row.id, reason)
@@ -50,14 +58,15 @@ def run_recorded(started: TaskResult, run: Callable[[TaskResult], object]) -> ob
     return value
 
 
-def _start(started: TaskResult) -> StoredResult:
+def _start(job: AnyJob, started: TaskResult) -> StoredResult:
     """A task has no row yet if a schedule has sent it, or a process without this application."""
     if not store.is_storable(started.id):
         raise Reject(f"a task's id must have 1 to {MAX_ID_CHARACTERS} printable characters")
-    call = json.dumps([started.task.module_path, started.args, started.kwargs])
 
     def start(row: StoredResult) -> None:
-        if json.dumps([row.task, row.args, row.kwargs]) != call:
+        if job.is_lost:  # The database was slow, and the row may already show the job's dead letter.
+            raise Postpone(after_ms=0)
+        if not row.is_call_of(started.task.module_path, started.args, started.kwargs):
             raise Reject(f"the id {row.id} belongs to another call of a task; give each call its own")
         row.start(started.worker_ids[-1], timezone.now())
 
@@ -86,6 +95,8 @@ def _save(result_id: str, apply: Callable[[StoredResult], None]) -> None:
         try:
             store.change(result_id, apply)
         except _OUTAGES as error:
+            if connections[store.rows().db].in_atomic_block:  # A test's transaction does not recover.
+                raise
             _logger.warning("cannot store the result with the id %s, will retry: %s", result_id, error)
             close_old_connections()
             time.sleep(RETRY_S if retries else 0)
@@ -102,9 +113,9 @@ class DeadLetterRecorder(JobInterceptor):
             call = Call.decode(job.value or b"")
         except ValueError:  # A record that is no call has no row.
             return
-        while not job.is_lost:
+        while True:  # The worker cancels this if it loses the job or closes.
             try:
-                await asyncio.to_thread(_give_up, call.id, error)
+                await asyncio.to_thread(_give_up, call, error, was_interrupted=job.is_lost)
             except _OUTAGES as outage:
                 _logger.warning(
                     "cannot store that a task of queue '%s' has failed, will retry: %s", queue, outage
@@ -114,8 +125,12 @@ class DeadLetterRecorder(JobInterceptor):
                 return
 
 
-def _give_up(result_id: str, error: BaseException) -> None:
+def _give_up(call: Call, error: BaseException, *, was_interrupted: bool) -> None:
+    def fail(row: StoredResult) -> None:
+        if row.is_call_of(call.task, call.args, call.kwargs):
+            row.fail(error, timezone.now(), was_interrupted=was_interrupted)
+
     try:
-        store.change(result_id, lambda row: row.fail(error, timezone.now()))
+        store.change(call.id, fail)
     finally:
         connections.close_all()  # Only this thread's, which nothing else would close.

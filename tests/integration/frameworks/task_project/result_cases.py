@@ -1,5 +1,6 @@
 """The promises of stored results. Django's runner runs these, on each database."""
 
+import asyncio
 import uuid
 from contextlib import suppress
 from datetime import timedelta
@@ -10,7 +11,7 @@ from unittest import mock
 import pytest
 from django.contrib.auth.models import Permission, User
 from django.core.management import CommandError, call_command
-from django.db import OperationalError, transaction
+from django.db import InternalError, OperationalError, ProgrammingError, transaction
 from django.tasks import default_task_backend as backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import TransactionTestCase
@@ -22,14 +23,14 @@ from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Postpone, Producer, Reject
 from streamkeep.errors import UnavailableError
 from streamkeep_django.results import TaskCancelledError, TaskNotSentError, store
-from streamkeep_django.results.recording import run_recorded
+from streamkeep_django.results.recording import DeadLetterRecorder, run_recorded
 from streamkeep_django.worker import TaskHandler
 
 PAGE = "/admin/streamkeep_results/storedresult/"
 
 
 def job_of(value):
-    return mock.Mock(value=value, timestamp_ms=0, delivery_count=1, tick=None)
+    return mock.Mock(value=value, timestamp_ms=0, delivery_count=1, tick=None, is_lost=False)
 
 
 def outcome(result):
@@ -53,7 +54,8 @@ class Results(TransactionTestCase):
         return self.handle(job_of(self.send.call_args.args[1]))
 
     def attempt(self, run):
-        return run_recorded(self.handle._started(backend, job_of(self.send.call_args.args[1])), run)
+        job = job_of(self.send.call_args.args[1])
+        return run_recorded(job, self.handle._started(backend, job), run)
 
     def test_any_argument_and_return_value_comes_back(self):
         arguments = ["a\0\ud83d", 2**70, float("inf"), None, {"b": 1, "a": 2}]
@@ -131,8 +133,9 @@ class Results(TransactionTestCase):
 
     def test_a_postponement_or_an_outage_of_the_database_costs_no_attempt(self):
         result = drop_connection.enqueue()
-        with mock.patch.object(store, "find", side_effect=OperationalError), pytest.raises(Postpone):
-            self.deliver()
+        for error in (OperationalError, InternalError("read-only"), ProgrammingError("permission denied")):
+            with mock.patch.object(store, "find", side_effect=error), pytest.raises(Postpone):
+                self.deliver()
         with pytest.raises(Postpone):
             self.attempt(mock.Mock(side_effect=Postpone(after_ms=1)))
         assert outcome(result) == ("READY", 0, [])
@@ -150,6 +153,17 @@ class Results(TransactionTestCase):
             with pytest.raises(Reject):
                 self.handle(job_of(Call(result_id, echo.module_path, [2], {}).encode()))
         assert echo.get_result("1").return_value == [[1], {}]
+
+    def test_a_dead_letter_fails_only_its_own_call_and_a_late_start_does_not_undo_that(self):
+        result = echo.enqueue(1)
+        for argument, status in ((2, "READY"), (1, "FAILED")):
+            job = job_of(Call(result.id, echo.module_path, [argument], {}).encode())
+            asyncio.run(DeadLetterRecorder().on_dead_letter(job, "q", Reject()))
+            assert outcome(result)[0] == status
+        job.is_lost = True
+        with pytest.raises(Postpone):
+            self.handle(job)
+        assert outcome(result) == ("FAILED", 0, [Reject])
 
     def test_the_admin_site_shows_text_as_text_and_cancels_only_with_the_right(self):
         result, user = echo.enqueue("<b>\ud83d"), User.objects.create(username="staff", is_staff=True)

@@ -1,6 +1,8 @@
 """The admin site, and tasks that only the tests of results need."""
 
+import asyncio
 import os
+import threading
 
 from django.contrib import admin
 from django.db import connection
@@ -24,3 +26,13 @@ def return_set():
 def drop_connection():
     if connection.vendor == "postgresql":
         connection.connection.close()
+
+
+@task
+def hang():
+    threading.Event().wait()
+
+
+@task
+async def hang_async():
+    await asyncio.Event().wait()
