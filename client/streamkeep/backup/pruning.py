@@ -95,9 +95,8 @@ class _Rule:
         if copies and (self.keep, self.older_than_ms) != (None, None):
             if not whole:
                 raise BackupError(f"no copy is whole: {complete[-1].problem}", advice=_COPY_FIRST)
-            before_ms = [each for each in whole if each.name not in self.names][-(self.keep or 1) :][
-                0
-            ].time_ms
+            times_ms = [each.time_ms for each in whole if each.name not in self.names]
+            before_ms = min(times_ms[-(self.keep or 1) :])
             if self.older_than_ms is not None:
                 before_ms = min(before_ms, now_ms - self.older_than_ms)
         allowed = {each.name for each in (copies if self.plan is None else self.plan.removed)}
