@@ -10,6 +10,7 @@ Data in the page cache is read on the event loop, and other data on a worker thr
 
 from __future__ import annotations
 
+import errno
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -21,10 +22,28 @@ from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.log.segment.segment_files import load_index
 from streamkeep_broker.log.segment.segment_index import SegmentIndex
 from streamkeep_common.errors import CorruptBatchError, CorruptLogError
+from streamkeep_common.platforms import EUCLEAN
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES, FrameHeader, unpack_header, verify_records
 from streamkeep_common.seams import Disk, Worker
 
 T = TypeVar("T")
+
+_UNREADABLE = frozenset(
+    {
+        errno.EIO,
+        EUCLEAN,  # file systems report their own corruption as EUCLEAN or EBADMSG
+        errno.EBADMSG,
+        errno.EACCES,
+        errno.EPERM,
+        errno.EISDIR,
+        errno.ENOTDIR,
+        errno.ELOOP,
+    }
+)
+"""The errors that mean that a log's data is permanently unreadable.
+
+Running out of descriptors is not one of them. Neither is a missing file, which may just have been deleted.
+"""
 
 LOCATE_BYTES = 16 << 10
 """The read size when searching for a batch: a few times the usual distance between index entries."""
@@ -225,6 +244,11 @@ def check_defect(segment: Segment, position: int) -> None:
     """Raise CorruptLogError if byte `position` of the segment lies in a range that is known to be corrupt."""
     if segment.defects and (defect := segment.defect_at(position)) is not None:
         raise CorruptLogError(str(defect))
+
+
+def is_damage(error: Exception) -> bool:
+    """Return whether a read has failed because the log is corrupt or permanently unreadable."""
+    return error.errno in _UNREADABLE if isinstance(error, OSError) else isinstance(error, CorruptLogError)
 
 
 def corrupt(segment: Segment, position: int, reason: str) -> CorruptLogError:

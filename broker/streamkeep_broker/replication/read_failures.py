@@ -2,30 +2,12 @@
 
 from __future__ import annotations
 
-import errno
 import logging
 
+from streamkeep_broker.log.read import is_damage
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import CorruptLogError, StorageFailedError, StreamkeepError
-from streamkeep_common.platforms import EUCLEAN
 from streamkeep_common.tier.sealing import DamagedObjectError
-
-_UNREADABLE = frozenset(
-    {
-        errno.EIO,
-        EUCLEAN,  # file systems report their own corruption as EUCLEAN or EBADMSG
-        errno.EBADMSG,
-        errno.EACCES,
-        errno.EPERM,
-        errno.EISDIR,
-        errno.ENOTDIR,
-        errno.ELOOP,
-    }
-)
-"""The errors that mean that a log's data is permanently unreadable.
-
-Running out of descriptors is not one of them. Neither is a missing file, which may just have been deleted.
-"""
 
 _logger = logging.getLogger(__name__)
 
@@ -38,9 +20,8 @@ def read_failure(partition: Partition, error: StreamkeepError | OSError) -> Stre
     """
     if isinstance(error, DamagedObjectError):  # the bucket is at fault, and every replica would be blamed
         return error
-    is_lost = isinstance(error, CorruptLogError)
+    is_lost = is_damage(error)
     if isinstance(error, OSError):
-        is_lost = error.errno in _UNREADABLE
         error = StorageFailedError(f"cannot read {partition.name}: {error}")
     if isinstance(error, CorruptLogError | StorageFailedError):
         _logger.error("read from %s failed: %s", partition.name, error.message)

@@ -36,7 +36,10 @@ class UnreadableLogs:
     _has_suspects: asyncio.Event = field(default_factory=asyncio.Event)
 
     def __contains__(self, log: object) -> bool:
-        return log in self._suspects
+        """Until its scan ends, a log counts only if the bucket cannot serve any of it."""
+        if not isinstance(log, PartitionLog) or log not in self._suspects:
+            return False
+        return self._suspects[log] is not None or _only_on_disk_from(log) == log.log_start_offset
 
     def add(self, log: PartitionLog) -> None:
         if not log.defects:  # those are reported as such, and recovery finds them again

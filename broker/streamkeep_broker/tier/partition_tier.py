@@ -302,15 +302,12 @@ class PartitionTier:
     def roll_if_uploaded(self) -> None:
         """Close the active segment once some of its records are in the bucket. Only whole ones are released.
 
-        Followers thus roll soon after each time that their leader does.
+        With a local retention, followers thus roll soon after each time that their leader does.
         """
         log, pointer = self.log, self.pointer
-        if (
-            not self.serves
-            or self.state is not TierState.ACTIVE
-            or self.replica.is_truncating
-            or self.must_mend
-        ):
+        if not self.serves or max(log.settings.local_retention_ms, log.settings.local_retention_bytes) < 0:
+            return
+        if self.state is not TierState.ACTIVE or self.replica.is_truncating or self.must_mend:
             return
         if max(log.segments[-1].base_offset, pointer.start_offset) < pointer.end_offset <= log.high_watermark:
             try:
@@ -384,7 +381,8 @@ class PartitionTier:
         except DamagedObjectError as error:
             self.note_damage(error, offset)
             raise
-        self._forget_damage(range(offset, result[0].next_offset))
+        if max_bytes > SCATTERED_BYTES:  # a smaller read may have checked only a section of its block
+            self._forget_damage(range(offset, result[0].next_offset))
         if self._leading is not None and result[0].next_offset == self._leading.missing[1].stop:
             self._leading.missing = "", range(0)
         return result
@@ -412,7 +410,7 @@ class PartitionTier:
         self._forget_damage(range(max(self.log.log_start_offset, self.pointer.end_offset), MAX_OFFSET))
         self._recheck_at_s = now_s + RECHECK_S
         for offset in list(self.damages.values()):
-            try:  # A smaller read would check only a section of the block that has failed.
+            try:
                 self.read(offset, max_bytes=SCATTERED_BYTES + 1, end_offset=MAX_OFFSET)
             except NotReadyError:
                 self._recheck_at_s = now_s

@@ -133,9 +133,10 @@ RECORDS_UNREADABLE = _lasting(
     "records-unreadable",
     category="log-dir",
     audience=Audience.CLUSTER_AND_TOPICS,
-    template="records of {logs} are corrupt, and no other replica has them: restore them from a mirror, a "
-    "backup or a copy of the file, or else delete them; `streamctl log verify` finds their offsets",
-    without_topics="records are corrupt in topics that you may not describe, and no other replica has them",
+    template="records of {logs} are corrupt, and no in-sync replica has them: first start any stopped broker "
+    "that has a replica; otherwise restore them from a mirror, a backup or a copy of the file, or else "
+    "delete them; `streamctl log verify` finds their offsets",
+    without_topics="records are corrupt in topics that you may not describe, and no in-sync replica has them",
 )
 LOGS_ORPHANED = _lasting(
     "logs-orphaned",

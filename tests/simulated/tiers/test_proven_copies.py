@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
@@ -9,6 +10,7 @@ from streamctl.cluster import Cluster
 from streamctl.reports.health import check_health
 from streamkeep.errors import CorruptLogError
 from streamkeep_broker.tier.audit import AUDIT_S
+from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_common.seams.bucket import archived_object
 from tests.simulated.tiers.test_erasure import back_up, scene
 from tests.simulator.tiers.accidents import state
@@ -54,6 +56,17 @@ def test_every_replica_releases_a_segment_that_never_fills(is_away):
         await world.read_all(T)
 
     play(story)
+
+
+@scene
+async def test_followers_keep_large_segments_until_the_topic_has_a_local_retention(world):
+    await world.create(T, segment_bytes="1GiB", local_retention_bytes="-2")
+    await world.write(T, 10)
+    await world.until(lambda: world.pointer(T).end_offset == 10, "an upload")
+    await asyncio.sleep(5)
+    assert len(world.log(world.leader(T) % 3 + 1, T).segments) == 1
+    await release(world)
+    await world.until(lambda: not any(each.size_bytes for each in logs(world)), "the disks are empty")
 
 
 @scene
@@ -121,22 +134,62 @@ async def test_a_damaged_last_copy_in_the_bucket_is_reported_after_restarts_and_
     assert await state(world) == "ok"
 
 
-async def corrupt_the_only_replica(world, tier):
+@scene
+async def test_reading_the_intact_beginning_of_a_damaged_block_does_not_end_its_report(world):
+    await world.create(T)
+    for _ in range(5):
+        await world.write(T, 1)
+    await world.offload(T)
+    key, entry = min(world.entries(T).items())
+    world.bucket.flip_bit(key, entry.frames_bytes - 1)
+    with pytest.raises(CorruptLogError):
+        await world.read(T)
+    (tier,) = (each for each in world.brokers()[world.leader(T)].tiers if each.log.topic == T)
+    reads = 0
+    for _ in range(60):
+        with suppress(NotReadyError, CorruptLogError):
+            reads += bool(tier.read(0, max_bytes=1, end_offset=5)[0].data)
+        await asyncio.sleep(0.5)
+    assert reads and await state(world) == "unreadable"
+    world.bucket.flip_bit(key, entry.frames_bytes - 1)
+
+
+async def corrupt_the_only_replica(world, tier, fault="a flipped bit"):
     settings = {"tier": tier, "segment_bytes": 4_096, "tier_upload_ms": "1s"}
     await world.admin.create_topic(T, partitions=1, replication_factor=1, settings=settings)
     await world.write(T, 200)
     await asyncio.sleep(20)  # until the journal no longer has the records
     segment = world.log(world.leader(T), T).segments[1]
-    world.cluster.brokers[world.leader(T)].disk.flip_bit(segment.path, 150, 0)
+    disk = world.cluster.brokers[world.leader(T)].disk
+    if fault == "a bad sector":
+        disk.cached = False
+        disk.fail("read", under=segment.path)
+    else:
+        disk.flip_bit(segment.path, 150, 0)
     return segment
 
 
+@pytest.mark.parametrize("fault", ["a flipped bit", "a bad sector"])
+def test_a_corrupt_only_replica_is_read_from_the_bucket_and_never_reported_as_lost(fault):
+    async def story(world):
+        await corrupt_the_only_replica(world, "on", fault)
+        reading = asyncio.create_task(world.read_all(T))
+        while not reading.done():
+            assert "records-unreadable" not in await health(world)
+            await asyncio.sleep(0.1)
+        await reading
+        assert await health(world) & {"logs-corrupt", "records-unreadable"} == {"logs-corrupt"}
+        world.damaged.clear()
+
+    play(story)
+
+
 @scene
-async def test_a_corrupt_only_replica_is_read_from_the_bucket(world):
-    await corrupt_the_only_replica(world, "on")
-    await world.read_all(T)
-    await asyncio.sleep(1)
-    assert await health(world) & {"logs-corrupt", "records-unreadable"} == {"logs-corrupt"}
+async def test_a_new_replica_that_cannot_copy_the_records_does_not_hide_their_loss(world):
+    await corrupt_the_only_replica(world, "off")
+    await world.admin.reassign_partitions({FIRST: [world.leader(T), world.leader(T) % 3 + 1]})
+    await asyncio.sleep(10)
+    assert "records-unreadable" in await health(world)
     world.damaged.clear()
 
 
