@@ -23,22 +23,17 @@ def joining(on=None):
     return version
 
 
-def copying(shop):
-    shop.table("orders").map(abs).to(shop.out)
-
-
 def stock(shop, version):
     shop.send("orders", a=97, b=98, d=100)
     shop.send("customers", a=1, b=1, d=1)
     shop.run(version)
 
 
-def compact_orders(shop, **rows):
-    """Leave only these rows, without any trace of the others."""
+def recreate_orders(shop):
     with Admin(shop.bootstrap) as admin:
         admin.delete_topic(shop.topic("orders"))
         admin.create_topic(shop.topic("orders"), partitions=2)
-    shop.send("orders", **rows)
+    shop.send("orders", b=98)
 
 
 def deleted(shop):
@@ -52,10 +47,12 @@ def has_notes(shop):
 
 @pytest.mark.parametrize(("on", "options"), [(None, {}), (chr, {"since_ms": 5})])
 def test_results_are_deleted_with_either_of_their_rows_and_foreign_rows_stay(shop, on, options):
+    shop.send("orders", y=121)
+    shop.send("customers", z=1)
     stock(shop, joining(on))
-    shop.send("out", x=1)
+    shop.send("out", x=1, y=1, z=1)
     shop.reset(**options)
-    compact_orders(shop, b=98, d=100)
+    shop.send("orders", a=None)
     shop.send("customers", b=None)
     shop.run(joining(on))
     assert deleted(shop) == ["a", "b"] and not has_notes(shop)
@@ -69,10 +66,12 @@ def test_two_running_processes_delete_the_results_of_an_earlier_release(shop, mo
             "streamkeep.streams.runtime.deployment_plan.about",
             lambda layout: about.replace(recorded(layout), table_outputs=None),
         )
-        stock(shop, copying)
+        shop.send("orders", y=121)
+        stock(shop, joining())
+    shop.send("out", y=1)
     shop.reset()
-    compact_orders(shop, b=98)
-    with shop.running(copying), shop.running(copying):
+    shop.send("orders", a=None, d=None)
+    with shop.running(joining()), shop.running(joining()):
         asyncio.run(until(lambda: not has_notes(shop)))
     assert deleted(shop) == ["a", "d"]
 
@@ -99,19 +98,35 @@ def test_only_the_groups_that_are_gone_are_deleted(shop, steps):
 
 
 def test_an_interrupted_reset_remembers_the_results_when_it_is_repeated(shop, monkeypatch):
-    stock(shop, copying)
+    stock(shop, joining())
     with monkeypatch.context() as patch, pytest.raises(ConnectionError):
         patch.setattr(ClusterAdmin, "delete_groups", Mock(side_effect=ConnectionError))
         shop.reset()
     shop.reset()
-    compact_orders(shop, a=97, b=98)
-    shop.run(copying)
+    shop.send("orders", d=None)
+    shop.run(joining())
     assert deleted(shop) == ["d"]
 
 
-def test_rows_that_have_only_expired_keep_their_results(shop, caplog):
-    stock(shop, copying)
+@pytest.mark.parametrize("story", ["trim reset", "reset trim", "recreate run reset", "reset recreate"])
+def test_rows_that_were_lost_but_not_deleted_keep_their_results(shop, caplog, story):
+    actions = {
+        "trim": lambda: shop.trim("orders"),
+        "recreate": lambda: recreate_orders(shop),
+        "run": lambda: shop.run(joining(chr)),
+        "reset": shop.reset,
+    }
+    stock(shop, joining(chr))
+    for action in story.split():
+        actions[action]()
+    shop.run(joining(chr))
+    assert not deleted(shop) and not has_notes(shop) and "need not be a deleted one" in caplog.text
+
+
+def test_the_note_of_an_earlier_reset_deletes_no_row_that_a_later_one_keeps(shop):
+    stock(shop, joining())
     shop.trim("orders")
+    shop.reset("j")
     shop.reset()
-    shop.run(copying)
-    assert not deleted(shop) and "has lost its oldest records" in caplog.text
+    shop.run(joining())
+    assert not deleted(shop)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from functools import partial
 
+import msgspec
 import pytest
 
 from streamkeep.streams import App, Process, total, tumbling
@@ -207,3 +208,24 @@ def test_the_readers_of_corrected_groups_are_announced():
 
     announced = Rolling(partial(program, factor=1)).check(partial(program, factor=2))
     assert "topic 'out' gets an update for each group" in announced[-1]
+
+
+@pytest.mark.parametrize("change", [{"fee": 1}, {"on": str}])
+def test_the_steps_that_count_corrections_from_a_topic_or_a_group_are_announced(change):
+    def program(app, fee=0, on=chr):
+        orders, rates = (app.table(each, key=str, value=int) for each in ("orders", "rates"))
+        (sales := orders.join(rates, lambda it, _: it + fee, on=on)).to("sales")
+        app.stream("sales", key=str, value=int).count(name="sold")
+        sales.group_by(str).agg(n=total()).changes().count(name="moves")
+
+    announced = "\n".join(Rolling(program).check(partial(program, **change)))
+    assert "as these steps do: 'sold';" in announced and "'moves' gets an update" in announced
+
+
+def test_a_changed_right_table_warns_of_processes_of_an_earlier_release():
+    app, new = started(), partial(shop, field="divisor")
+    assert "before 0.7.0" not in str(app.check(new))
+    for each, at in app.run._offsets.items():
+        metadata = msgspec.json.encode(msgspec.json.decode(at.metadata) | {"code": {}})
+        app.run._offsets[each] = at._replace(metadata=metadata.decode())
+    assert "before 0.7.0" in str(app.check(new)) and "before 0.7.0" not in str(app.check(shop))

@@ -54,6 +54,16 @@ def left_out(changes: Step, steps: Collection[Step], reach: Collection[Step]) ->
     ]
 
 
+def repeating_topics(step: Step) -> set[str]:
+    """Return the topics whose repeated records reach a step. A table that is only looked up sends none."""
+    if step.role is Role.SOURCE:
+        return {step.topic}
+    if step.role is Role.GROUP:  # It emits only results that have changed.
+        return set()
+    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
+    return set().union(*map(repeating_topics, inputs))
+
+
 def _until_accumulated(step: Step, steps: Collection[Step], seen: set[Step]) -> Iterator[Step]:
     if step not in seen:
         seen.add(step)

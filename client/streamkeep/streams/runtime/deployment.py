@@ -20,6 +20,7 @@ from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeover
+from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import partition_counts
@@ -195,6 +196,8 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     if plan.stored is not None:
         current.added.update(await _added_topics(client, graph, plan.stored))
         await registry.delete_topics(sorted(plan.stored.internal.keys() - current.internal.keys()))
+    tables = [each.topic for each in graph.steps if each.role is Role.SOURCE and each.is_table]
+    current.table_origins = await origin_ids(client, tables) | current.table_origins
     for change in plan.changes:
         (_logger.info if change.is_exact else _logger.warning)("'%s': %s", graph.app, change.text)
     if current != plan.stored:

@@ -6,7 +6,7 @@ deletes it. The notes have a topic of their own, because a reset deletes all the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -16,9 +16,12 @@ from streamkeep._topics.compacted import Loader, load
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.producer.producer import Producer
+from streamkeep.streams.engine.joined_rows import JoinedRow
+from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.errors import StateError
+from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
 from streamkeep.streams.runtime.rollback import partition_counts
-from streamkeep.streams.topology.about import About, TableOutput
+from streamkeep.streams.topology.about import About, InternalTopic, TableOutput
 from streamkeep.streams.topology.reprocessing import stream_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -38,25 +41,28 @@ class Note(msgspec.Struct):
     foreign_keys: set[bytes]
     dropped_ids: list[bytes]
     """The changelogs that the reset deletes. If one of them is still in use, the reset was interrupted."""
+    origins: dict[str, bytes] = {}
+    """The origin ids of the source topics that are read again."""
 
 
 class LiveKeys:
     """Collects the keys that have a row in a topic, with their partitions. With a note, it leaves out those
-    that are foreign, or have been written since. Pass `apply` to a `Loader`.
+    that are foreign, or have been written since. A value that fails `is_row` counts as a tombstone.
+    Pass `apply` to a `Loader`.
     """
 
-    def __init__(self, note: Note | None = None) -> None:
+    def __init__(self, note: Note | None = None, is_row: Callable[[bytes], bool] = lambda _: True) -> None:
+        self._is_row = is_row
         self.partitions: dict[bytes, int] = {}
         self._note = note
 
     def apply(self, batch: ConsumedBatch) -> None:
         partition, note = batch.topic_partition.partition, self._note
         for key, value, offset in zip(batch.keys or (), batch.values, batch.offsets, strict=False):
-            if key is None:
+            if key is None or key.startswith(RESERVED):
                 continue
-            if value is None or (
-                note and (offset >= note.ends.get(partition, 0) or key in note.foreign_keys)
-            ):
+            is_exempt = note and (offset >= note.ends.get(partition, 0) or key in note.foreign_keys)
+            if value is None or is_exempt or not self._is_row(value):
                 self.partitions.pop(key, None)
             else:
                 self.partitions[key] = partition
@@ -96,35 +102,70 @@ async def topic_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
     return {each.name: each.topic_id for each in found if not each.HasField("error")}
 
 
+async def origin_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
+    """Return the ids that the topics share with their mirrors and backups."""
+    timeout_s = client.request_timeout_s
+    return {each: (await client.metadata.topic(each, timeout_s=timeout_s)).origin_id for each in topics}
+
+
+async def check_whole(client: Client, origins: Mapping[str, bytes]) -> None:
+    """Raise StateError if a source may lack rows that were never deleted: the output is their last copy."""
+    admin, consequence = ClusterAdmin(client), "so a missing row need not be a deleted one"
+    counts = await partition_counts(admin, origins)
+    present = await origin_ids(client, counts)
+    for topic, origin in origins.items():
+        if present.get(topic) != origin:
+            raise StateError(f"'{topic}' was deleted after the application had read it, {consequence}")
+        starts = await admin.list_offsets(
+            {TopicPartition(topic, it): "earliest" for it in range(counts[topic])}
+        )
+        if any(each.offset for each in starts.values_or_raise().values()):
+            raise StateError(f"'{topic}' has lost its oldest records, {consequence}")
+
+
+def warn_of_kept_results(topic: str, error: StreamkeepError) -> None:
+    _logger.warning("topic '%s' keeps the earlier results whose rows are gone: %s", topic, error.message)
+
+
 async def affected_outputs(client: Client, about: About, steps: Collection[str]) -> dict[str, TableOutput]:
     """Return the topics of the tables that are written again after a reset of these steps, or of all."""
     # A source's table that is reset alone is filled without writing anything.
-    dropped = {
-        topic
-        for topic, it in about.internal.items()
-        if not steps or (it.step in steps and it.kind != "table")
-    }
+    dropped = {topic for topic, it in about.internal.items() if it.step in steps and it.kind != "table"}
     outputs = await _presumed_outputs(client, about) if about.table_outputs is None else about.table_outputs
     existing = await topic_ids(client, outputs)
-    return {topic: it for topic, it in outputs.items() if topic in existing and dropped & {*it.changelogs}}
+    return {
+        topic: it
+        for topic, it in outputs.items()
+        if topic in existing and (not steps or dropped & {*it.changelogs})
+    }
 
 
 async def note_results(client: Client, app: str, about: About, steps: Collection[str]) -> None:
     """Write the notes for a reset. An output that cannot be noted causes a warning, and keeps its rows."""
+    dropped = [topic for topic, it in about.internal.items() if not steps or it.step in steps]
     for topic, output in (await affected_outputs(client, about, steps)).items():
         try:
-            await _check_whole(client, [it for it in output.sources if not steps or f"{it}.table" in steps])
-            dropped = [topic for topic, it in about.internal.items() if not steps or it.step in steps]
-            await _write(client, app, topic, await _new_note(client, app, topic, output, dropped))
+            sources = [it for it in output.sources if not steps or f"{it}.table" in steps]
+            origins = await _origins_read(client, app, about, sources)
+            await check_whole(client, origins)
+            changelogs = {name: each for name, each in about.internal.items() if name in output.changelogs}
+            note = await _new_note(client, app, topic, changelogs, dropped)
+            await _write(client, app, topic, msgspec.structs.replace(note, origins=origins))
         except StreamkeepError as error:
-            _logger.warning(
-                "topic '%s' keeps the earlier results whose rows are gone: %s", topic, error.message
-            )
+            warn_of_kept_results(topic, error)
+            if await topic_ids(
+                client, [notes_topic(app)]
+            ):  # An earlier reset's note would still delete them.
+                await _send(client, app, topic, None)
 
 
 async def _presumed_outputs(client: Client, about: About) -> dict[str, TableOutput]:
-    """Earlier releases did not record which table writes which topic, so any may write a compacted one."""
-    changelogs = [topic for topic, each in about.internal.items() if each.kind in ("table", "table join")]
+    """Earlier releases did not record which table writes which topic. Any that is not the input of a join of
+    tables may write a compacted one.
+    """
+    tables = {topic: each for topic, each in about.internal.items() if each.kind in ("table", "table join")}
+    joined = {topic for each in tables.values() if len(each.copies) > 1 for topic in each.copies}
+    changelogs = [topic for topic, each in tables.items() if topic not in joined and len(each.copies) != 1]
     if not (changelogs and about.sinks):
         return {}
     output = TableOutput(changelogs, sorted({*about.sources} - {*stream_topics(about)}))
@@ -135,25 +176,48 @@ async def _presumed_outputs(client: Client, about: About) -> dict[str, TableOutp
     }
 
 
-async def _check_whole(client: Client, sources: Iterable[str]) -> None:
-    """Rows that have expired were not deleted, and the output may be their last copy."""
-    admin = ClusterAdmin(client)
-    for topic, count in (await partition_counts(admin, sources)).items():
-        starts = await admin.list_offsets({TopicPartition(topic, each): "earliest" for each in range(count)})
-        if any(each.offset for each in starts.values_or_raise().values()):
-            raise StateError(
-                f"'{topic}' has lost its oldest records, so a missing row need not be a deleted one"
-            )
+async def _origins_read(client: Client, app: str, about: About, sources: Collection[str]) -> dict[str, bytes]:
+    """Return the origin ids of the topics that the state came from. Earlier releases have them only in the
+    copies of their offsets.
+    """
+    origins = await origin_ids(client, sources)
+    with suppress(UnknownTopicError):  # An interrupted reset has deleted the copies.
+        copies = await OffsetCopies(client, app).all(wait=False)
+        origins |= {
+            it: copy.topic_id for it in sources if (copy := copies.get(copy_key(TopicPartition(it, 0))))
+        }
+    return {topic: about.table_origins.get(topic, each) for topic, each in origins.items()}
+
+
+def _result_test(changelog: InternalTopic) -> Callable[[bytes], bool]:
+    """Return a function that tells whether a stored value has a result. A join also stores unmatched rows."""
+    is_left_join = "action left_join" in changelog.traits
+    if not (is_left_join or "action join" in changelog.traits):
+        return lambda _: True
+    has_foreign_keys = any(each.startswith("foreign keys as ") for each in changelog.traits)
+
+    def has_result(data: bytes) -> bool:
+        try:
+            if has_foreign_keys:
+                row = msgspec.msgpack.decode(data, type=JoinedRow)
+                left, right = row.left, row.right
+            else:
+                left, right = msgspec.msgpack.decode(data, type=tuple[bytes | None, bytes | None])
+        except msgspec.DecodeError as error:
+            raise StateError(f"the state of step '{changelog.step}' cannot be read: {error}") from error
+        return left is not None and (is_left_join or right is not None)
+
+    return has_result
 
 
 async def _new_note(
-    client: Client, app: str, topic: str, output: TableOutput, dropped: Iterable[str]
+    client: Client, app: str, topic: str, changelogs: Mapping[str, InternalTopic], dropped: Iterable[str]
 ) -> Note:
-    foreign, ends = await _live_keys(client, topic)
-    for changelog in await topic_ids(client, output.changelogs):
-        foreign -= (await _live_keys(client, changelog))[0]
+    foreign, ends = await _live_keys(client, topic, LiveKeys())
+    for each in await topic_ids(client, changelogs):
+        foreign -= (await _live_keys(client, each, LiveKeys(is_row=_result_test(changelogs[each]))))[0]
     if foreign and (earlier := (await read_notes(client, app)).get(topic)):
-        foreign -= (await _live_keys(client, topic, earlier))[0]
+        foreign -= (await _live_keys(client, topic, LiveKeys(earlier)))[0]
     if foreign:
         _logger.warning(
             "topic '%s' keeps %d row(s) that the application does not know as its own, such as key %r",
@@ -165,10 +229,7 @@ async def _new_note(
     return Note(view.topic_id, ends, foreign, list((await topic_ids(client, dropped)).values()))
 
 
-async def _live_keys(
-    client: Client, topic: str, note: Note | None = None
-) -> tuple[set[bytes], dict[int, int]]:
-    keys = LiveKeys(note)
+async def _live_keys(client: Client, topic: str, keys: LiveKeys) -> tuple[set[bytes], dict[int, int]]:
     async with Loader(client, keys.apply) as loader:
         ends = await keys.load(loader, topic)
     return set(keys.partitions), {each.partition: end for each, end in ends.items()}
@@ -181,5 +242,9 @@ async def _write(client: Client, app: str, topic: str, note: Note) -> None:
         await ClusterAdmin(client).create_topic(
             notes_topic(app), partitions=1, settings={"cleanup_policy": "compact"}
         )
+    await _send(client, app, topic, data)
+
+
+async def _send(client: Client, app: str, topic: str, data: bytes | None) -> None:
     async with Producer(client) as producer:
         await (await producer.send(notes_topic(app), data, key=topic.encode()))

@@ -20,7 +20,8 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
 from streamkeep.streams.engine.context import Environment
-from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.reach import repeating_topics
+from streamkeep.streams.engine.step import Role
 from streamkeep.streams.runtime.polling import Polled
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.topic_partition import TopicPartition
@@ -55,7 +56,7 @@ class SourceWatch:
         self._counting: dict[str, list[str]] = {}
         """For each topic, the steps that count a row again when it is sent again."""
         for step in (each for each in graph.steps if each.role in _COUNTING):
-            for topic in _repeating_topics(step):
+            for topic in repeating_topics(step):
                 self._counting.setdefault(topic, []).append(step.name)
         self._deletions: dict[TopicPartition, DeletionWatch] = {}
         self._snapshots: dict[TopicPartition, int] = {}
@@ -152,13 +153,3 @@ class SourceWatch:
                 offset,
                 ", ".join(self._counting[partition.topic]),
             )
-
-
-def _repeating_topics(step: Step) -> set[str]:
-    """Return the topics whose repeated records reach a step. A table that is only looked up sends none."""
-    if step.role is Role.SOURCE:
-        return {step.topic}
-    if step.role is Role.GROUP:  # It emits only results that have changed.
-        return set()
-    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
-    return set().union(*map(_repeating_topics, inputs))

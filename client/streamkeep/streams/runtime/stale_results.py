@@ -18,12 +18,15 @@ from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.task import Task
+from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.earlier_results import (
     LiveKeys,
     Note,
+    check_whole,
     notes_topic,
     read_notes,
     topic_ids,
+    warn_of_kept_results,
 )
 from streamkeep.streams.runtime.join_loading import JoinLoader
 from streamkeep.streams.runtime.session import Session
@@ -66,9 +69,12 @@ class StaleResults:
             except StreamkeepError as error:
                 if not error.retriable:
                     _logger.warning(
-                        "'%s' cannot finish deleting the results from before its reset: %s",
+                        "'%s' cannot finish deleting the results from before its reset: %s. It needs to read "
+                        "its tables' output topics and to delete '%s', and tries again at its next start. To "
+                        "keep those results, delete that topic.",
                         self._app,
-                        error.message,
+                        error.message.rstrip("."),
+                        notes_topic(self._app),
                     )
                     return None
             await self._client.clock.sleep(_RETRY_S)
@@ -123,6 +129,11 @@ class StaleResults:
                 await self._client.clock.sleep(_POLL_S)
 
     async def _find_in(self, sink: Step, note: Note) -> None:
+        try:
+            await check_whole(self._client, note.origins)
+        except StateError as error:
+            warn_of_kept_results(sink.topic, error)
+            return
         stale = LiveKeys(note)
         async with Loader(self._client, stale.apply) as loader:
             await stale.load(loader, sink.topic)

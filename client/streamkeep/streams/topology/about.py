@@ -148,6 +148,8 @@ class About(Struct):
     reprocessing: Reprocessing | None = None
     table_outputs: dict[str, TableOutput] | None = None
     """The topics of `table_sinks`, or None if an earlier release wrote this description."""
+    table_origins: dict[str, bytes] = {}
+    """The origin id that each source table's topic had when the table's state began."""
 
     def topics_of(self, step: str) -> dict[str, InternalTopic]:
         return {topic: each for topic, each in self.internal.items() if each.step == step}
@@ -271,6 +273,9 @@ def successor(stored: About, current: About) -> About:
         prefers_plain_values=stored.prefers_plain_values,
         whole_keys=stored.whole_keys,
         added={topic: each for topic, each in stored.added.items() if topic in internal},
+        table_origins={
+            topic: each for topic, each in stored.table_origins.items() if stored.topics_of(f"{topic}.table")
+        },
         reprocessing=stored.reprocessing and replace(stored.reprocessing, is_pending=False),
     )
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from streamkeep.streams.engine.fill_work import Committed, Copies, FillPlan, Work, short_name
-from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of
+from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of, repeating_topics
 from streamkeep.streams.engine.stateless import TableChanges
-from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.changes import Change
 from streamkeep.streams.topology.layout import Layout
@@ -29,6 +29,9 @@ def describe_code_changes(
         earlier = plan.earlier_code(step, committed)
         if work.copies is Copies.OUTDATED or work.rewrite:
             changes += _recomputed(step, work, steps)
+            changes += _ordinary_updates(step, layout)
+            if step.has_subscribers and not earlier and not new:
+                changes.append(_beside_earlier_release(step))
         elif step.joins_tables and not earlier:
             changes.append(_unknown(step))
         if not step.joins_tables and (code := plan.results.get(step.topic)):
@@ -48,11 +51,35 @@ def _recomputed(step: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
                 yield from _streams(each, work, steps)
     elif step.role is not Role.FOREIGN_KEY:
         yield Change(f"{name} has changed, so it recomputes its rows")
-        for each in steps:
-            if each.operator is TableChanges and underlying_table(each).config is step.config:
-                for reader in left_out(each, steps, ()):
-                    text = f"{reader} gets an update for each group of '{each.name}' that this changes"
+
+
+def _ordinary_updates(changed: Step, layout: Layout) -> Iterator[Change]:
+    """Name who gets corrections through a group or a table's topic, after which they look like any update."""
+    steps = layout.graph.steps
+    for step in steps:
+        if step.operator is TableChanges:
+            if any(it.role is Role.GROUP and _corrects(changed, it) for it in step.upstream()):
+                for reader in left_out(step, steps, ()):
+                    text = f"{reader} gets an update for each group of '{step.name}' that this changes"
                     yield Change(text, is_exact=False)
+        elif step.role is Role.SINK and step.is_table and _corrects(changed, step):
+            text = (
+                f"topic '{step.topic}' gets the recomputed results as new records, so a reader that adds its "
+                "records up counts those rows again"
+            )
+            if counting := [f"'{it.name}'" for it in steps if _counts_records(it, step.topic)]:
+                text += f", as these steps do: {', '.join(counting)}"
+            yield Change(f"{text}; aggregate it as a table, with group_by", is_exact=False)
+
+
+def _corrects(changed: Step, step: Step) -> bool:
+    """Return whether the rows of `changed` reach `step` without becoming a stream."""
+    is_stream = step.operator is TableChanges or step.role in ACCUMULATING
+    return step is changed or (not is_stream and any(_corrects(changed, each) for each in step.inputs))
+
+
+def _counts_records(step: Step, topic: str) -> bool:
+    return step.role in ACCUMULATING and topic in repeating_topics(step)
 
 
 def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:
@@ -65,7 +92,16 @@ def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
         else:
             text = f"{name} gets an update for each result of '{changes.name}' that a recomputed row changes"
             text += ", but not for those that only the join's own code changes" if work.rewrite else ""
+            text += "; unless it replaces the key's earlier value, that row counts twice"
         yield Change(text, is_exact=False)
+
+
+def _beside_earlier_release(subscriptions: Step) -> Change:
+    return Change(
+        f"step '{subscriptions.name}' sends its rows in a new form. In a process of a release before 0.7.0, "
+        "an update that fails on them meets the error policy; stop those processes first",
+        is_exact=False,
+    )
 
 
 def _unknown(join: Step) -> Change:
