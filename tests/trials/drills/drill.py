@@ -15,6 +15,7 @@ from tests.trials.drills.operating import Operator
 from tests.trials.drills.procedures import PROCEDURES
 from tests.trials.drills.programs import PATIENCE_S, DrillError, now_ms
 from tests.trials.drills.refunds import Refunds
+from tests.trials.drills.reports import Reports
 from tests.trials.drills.shop import ACCESS, DEFAULT, QUOTAS, TOPICS, Shop
 from tests.trials.drills.sites import broker_names, tls_files
 from tests.trials.drills.till import RECEIPT_RETENTION_MS
@@ -44,6 +45,7 @@ class Drill:
         self.operator = Operator(self.shop, manual, self.rng, self.log, setups.SELECTIONS[self.setup.link])
         self._viewer = Viewer(self.shop, self.log)
         self._refunds = Refunds(self.shop)
+        self._reports = Reports(self.shop)
 
     def run(self):
         try:
@@ -211,6 +213,7 @@ class Drill:
         self._apply_retention()
         self.has_hold = False
         self.require(self._refunds.look())
+        self.require(self._reports.look())
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
         self._check_the_standby()

@@ -4,6 +4,7 @@ import fnmatch
 import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import NamedTuple
 
 from tests.trials.drills.ledger import ANYTHING, DURABILITY, Fate
@@ -253,6 +254,13 @@ def archived(ledger, results):
             wrong[entry.topic, "read, although they were aborted,"].append(entry.id)
     for (topic, complaint), ids in wrong.items():
         yield f"{topic}: the share group has {complaint} {_some(ledger, ids)}"
+
+
+def ticks(handled, interval):
+    """The jobs of a schedule cover each of its ticks once."""
+    for before, after in pairwise(sorted(handled, key=lambda each: each.time)):
+        if after.first_time != before.time + interval:
+            yield f"schedule {after.schedule}: the tick of {before.time} is followed by {after.first_time}"
 
 
 def facts(ledger, found, told, kinds):

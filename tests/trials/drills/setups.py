@@ -11,6 +11,7 @@ _OWN = (
     "customers",
     "receipts",
     "refunds",
+    "reports*",
     "counts",
     "statements",
     "__connect*",
