@@ -6,6 +6,7 @@ from google.protobuf.message_factory import GetMessageClass
 from streamkeep_common import methods
 from streamkeep_common.seams import StreamMethod, UnaryMethod
 from streamkeep_proto.v1 import (
+    address_pb2,
     authentication_pb2,
     authorization_pb2,
     broker_pb2,
@@ -24,6 +25,7 @@ from streamkeep_proto.v1 import (
 )
 
 PROTOS = (
+    address_pb2,
     authorization_pb2,
     authentication_pb2,
     broker_pb2,
