@@ -5,9 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.blocking import Admin
 from streamkeep.streams import count
+from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.topology import about
 from tests.integration.test_streams_deployments import cluster, shop, tables
 from tests.support.waiting import until
@@ -29,11 +31,20 @@ def stock(shop, version):
     shop.run(version)
 
 
-def recreate_orders(shop):
+def recreate(shop, topic):
     with Admin(shop.bootstrap) as admin:
-        admin.delete_topic(shop.topic("orders"))
-        admin.create_topic(shop.topic("orders"), partitions=2)
-    shop.send("orders", b=98)
+        admin.delete_topic(shop.topic(topic))
+        admin.create_topic(shop.topic(topic), partitions=2)
+    shop.send(topic, b=98)
+
+
+def record_as_earlier_release(shop):
+    async def work():
+        async with Client(shop.bootstrap) as client:
+            registry = Registry(client, shop.name)
+            await registry.record(about.replace(await registry.about(), table_outputs=None, table_origins={}))
+
+    asyncio.run(work())
 
 
 def deleted(shop):
@@ -112,7 +123,7 @@ def test_an_interrupted_reset_remembers_the_results_when_it_is_repeated(shop, mo
 def test_rows_that_were_lost_but_not_deleted_keep_their_results(shop, caplog, story):
     actions = {
         "trim": lambda: shop.trim("orders"),
-        "recreate": lambda: recreate_orders(shop),
+        "recreate": lambda: recreate(shop, "orders"),
         "run": lambda: shop.run(joining(chr)),
         "reset": shop.reset,
     }
@@ -130,3 +141,31 @@ def test_the_note_of_an_earlier_reset_deletes_no_row_that_a_later_one_keeps(shop
     shop.reset()
     shop.run(joining())
     assert not deleted(shop)
+
+
+@pytest.mark.parametrize(("on", "is_upgrade"), [(chr, False), (None, True)])
+def test_a_table_whose_topic_was_recreated_warns_until_its_rows_are_dropped(shop, caplog, on, is_upgrade):
+    warning = f"topic '{shop.topic('customers')}' was deleted and created again"
+    stock(shop, joining(on))
+    if is_upgrade:
+        record_as_earlier_release(shop)
+    recreate(shop, "customers")
+    shop.run(joining(on))
+    shop.reset(f"{shop.topic('customers')}.table")  # The join still has its copies of the rows.
+    shop.run(joining(on))
+    shop.reset()
+    shop.run(joining(on))
+    assert not deleted(shop)
+    assert caplog.text.count(warning) == caplog.text.count("created again") == 2
+
+
+def test_a_source_recreated_under_an_earlier_release_ends_like_a_fresh_run_with_a_warning(shop, caplog):
+    stock(shop, joining(chr))
+    recreate(shop, "customers")
+    shop.send("customers", d=1)
+    shop.run(joining(chr))
+    record_as_earlier_release(shop)
+    shop.reset()
+    shop.run(joining(chr))
+    assert dict(shop.read()) == {"a": None, "b": 98, "d": 100}
+    assert f"has deleted 1 result(s) from before its reset in topic '{shop.out}'" in caplog.text

@@ -5,6 +5,8 @@ from contextlib import nullcontext
 from dataclasses import replace
 from functools import cache
 
+from msgspec import structs
+
 from streamkeep.streams import App
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.filling.filler import Filler
@@ -57,10 +59,12 @@ class Rolling:
     def task(self, number):
         return self.run.tasks[self.specs[number]]
 
-    def check(self, version):
+    def check(self, version, reset=()):
         layout, filling = self._plan(version)
+        kept = {topic: each for topic, each in self._about.internal.items() if each.step not in reset}
+        stored = structs.replace(self._about, internal=kept)
         offsets = {each: metadata_of(at) for each, at in self.run._offsets.items()}
-        return [each.text for each in describe_code_changes(layout, self._about, filling, offsets)]
+        return [each.text for each in describe_code_changes(layout, stored, filling, offsets)]
 
     def write(self, topic, key, row):
         self.run.write(Write(topic, [key.encode()], [None if row is None else json.dumps(row).encode()], [1]))

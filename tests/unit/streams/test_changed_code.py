@@ -6,7 +6,7 @@ from functools import partial
 import msgspec
 import pytest
 
-from streamkeep.streams import App, Process, total, tumbling
+from streamkeep.streams import App, Process, last, total, tumbling
 from tests.support.streams.rolling import Rolling
 
 for_both_joins = pytest.mark.parametrize("by_key", [True, False])
@@ -220,6 +220,35 @@ def test_the_steps_that_count_corrections_from_a_topic_or_a_group_are_announced(
 
     announced = "\n".join(Rolling(program).check(partial(program, **change)))
     assert "as these steps do: 'sold';" in announced and "'moves' gets an update" in announced
+
+
+def grouped_sales(app, on=None, factor=1, fee=0, columns=("n",)):
+    orders, rates = (app.table(each, key=str, value=int) for each in ("orders", "rates"))
+    sales = orders.map(lambda it: it * factor).join(rates, lambda it, _: it + fee, on=on, name="sales")
+    groups = sales.group_by(lambda _: "all").agg(name="groups", **dict.fromkeys(columns, total()))
+    groups.changes().agg(name="seen", latest=last(lambda it: it["n"])).to("seen")
+
+
+@pytest.mark.parametrize("on", [None, lambda _: "a"])
+@pytest.mark.parametrize("change", [{"factor": 2}, {"fee": 5}])
+def test_an_aggregate_that_follows_a_group_ends_with_its_corrected_result(on, change):
+    app = Rolling(partial(grouped_sales, on=on))
+    app.send("rates", a=1)
+    app.send("orders", a=5)
+    app.deploy(partial(grouped_sales, on=on, **change))
+    assert app.rows("seen") == {"all": {"latest": 10}}
+
+
+@pytest.mark.parametrize("change", [{"factor": 2}, {"fee": 5}, {"columns": ("n", "m")}])
+def test_the_warning_of_corrected_groups_says_what_to_do(change):
+    announced = Rolling(grouped_sales).check(partial(grouped_sales, **change))
+    assert any("'seen' gets an update" in each and "with group_by" in each for each in announced)
+
+
+@pytest.mark.parametrize(("steps", "is_announced"), [(["sales"], True), (["sales", "groups", "seen"], False)])
+def test_refilling_a_join_announces_the_corrections_of_the_groups_that_are_kept(steps, is_announced):
+    announced = Rolling(grouped_sales).check(partial(grouped_sales, fee=5), reset=steps)
+    assert any("'seen' gets an update" in each for each in announced) == is_announced
 
 
 def test_a_changed_right_table_warns_of_processes_of_an_earlier_release():

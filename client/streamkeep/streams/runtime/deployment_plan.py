@@ -15,11 +15,19 @@ from streamkeep.streams.engine.task import metadata_of
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
+from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
 from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.input_gaps import describe_gaps
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
-from streamkeep.streams.topology.about import About, about, changed_steps, check_compatible, successor
+from streamkeep.streams.topology.about import (
+    About,
+    about,
+    changed_steps,
+    check_compatible,
+    successor,
+    tables_with_state,
+)
 from streamkeep.streams.topology.changes import Change, describe_changes, time_text
 from streamkeep.streams.topology.code_changes import describe_code_changes
 from streamkeep.streams.topology.graph import Graph
@@ -44,7 +52,7 @@ class Plan:
     existing: dict[str, int]
     """The partition counts of the topics that exist."""
     gaps: list[str]
-    """Warnings of the records that are missing from the input after a reset to a time."""
+    """Warnings of the records that are missing from a recreated input, or after a reset to a time."""
     code_changes: Sequence[Change] = ()
 
     @property
@@ -89,7 +97,10 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
         check_compatible(graph.app, baseline, current, deleted)
         current = successor(baseline, current)
         current.replaced = await records.replaced(baseline, current)
-    plan = Plan(layout, stored, current, named, existing, await _gaps(client, layout, stored))
+        tables = tables_with_state(baseline, current)
+        current.table_origins = await origins_read(client, graph.app, stored, tables)
+    gaps = await _gaps(client, layout, stored) + await _recreated_tables(client, graph.app, current, existing)
+    plan = Plan(layout, stored, current, named, existing, gaps)
     return replace(plan, code_changes=await _code_changes(client, plan))
 
 
@@ -100,6 +111,17 @@ async def _gaps(client: Client, layout: Layout, stored: About | None) -> list[st
     return await describe_gaps(
         client, {it: min(time, earlier.get(it, time)) for it, time in starts.items() if it in layout.external}
     )
+
+
+async def _recreated_tables(client: Client, app: str, current: About, existing: Container[str]) -> list[str]:
+    present = await origin_ids(client, (topic for topic in current.table_origins if topic in existing))
+    return [
+        f"topic '{topic}' was deleted and created again, which deletes no row of its table: joins and groups "
+        "still use the old rows that the new topic has not replaced. To use only the new rows, run "
+        f"`streamctl streams reset {app}`, and delete the output topics that should lose the old results"
+        for topic, origin in current.table_origins.items()
+        if present.get(topic) != origin
+    ]
 
 
 async def _code_changes(client: Client, plan: Plan) -> list[Change]:

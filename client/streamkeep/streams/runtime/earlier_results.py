@@ -146,7 +146,7 @@ async def note_results(client: Client, app: str, about: About, steps: Collection
     for topic, output in (await affected_outputs(client, about, steps)).items():
         try:
             sources = [it for it in output.sources if not steps or f"{it}.table" in steps]
-            origins = await _origins_read(client, app, about, sources)
+            origins = await origin_ids(client, sources) | await origins_read(client, app, about, sources)
             await check_whole(client, origins)
             changelogs = {name: each for name, each in about.internal.items() if name in output.changelogs}
             note = await _new_note(client, app, topic, changelogs, dropped)
@@ -176,17 +176,16 @@ async def _presumed_outputs(client: Client, about: About) -> dict[str, TableOutp
     }
 
 
-async def _origins_read(client: Client, app: str, about: About, sources: Collection[str]) -> dict[str, bytes]:
-    """Return the origin ids of the topics that the state came from. Earlier releases have them only in the
-    copies of their offsets.
+async def origins_read(client: Client, app: str, about: About, sources: Collection[str]) -> dict[str, bytes]:
+    """Return the origin ids of the topics that the state came from, as far as they are known. Earlier
+    releases have them only in the copies of their offsets.
     """
-    origins = await origin_ids(client, sources)
-    with suppress(UnknownTopicError):  # An interrupted reset has deleted the copies.
-        copies = await OffsetCopies(client, app).all(wait=False)
-        origins |= {
-            it: copy.topic_id for it in sources if (copy := copies.get(copy_key(TopicPartition(it, 0))))
-        }
-    return {topic: about.table_origins.get(topic, each) for topic, each in origins.items()}
+    origins = {topic: each for topic, each in about.table_origins.items() if topic in sources}
+    if unrecorded := [TopicPartition(topic, 0) for topic in sources if topic not in origins]:
+        with suppress(UnknownTopicError):  # An interrupted reset has deleted the copies.
+            copies = await OffsetCopies(client, app).all(wait=False)
+            origins |= {it.topic: copy.topic_id for it in unrecorded if (copy := copies.get(copy_key(it)))}
+    return origins
 
 
 def _result_test(changelog: InternalTopic) -> Callable[[bytes], bool]:

@@ -97,6 +97,13 @@ class StaleResults:
             task.context.write(Write(found.sink.topic, keys, [None] * len(keys), partition=partition))
         if deleted:
             commit()
+            _logger.warning(
+                "'%s' has deleted %d result(s) from before its reset in topic '%s', because its inputs no "
+                "longer produce them. If a source topic has lost rows, write them to it again.",
+                self._app,
+                sum(map(len, deleted.values())),
+                found.sink.topic,
+            )
         self._found = None
 
     async def _find_all(self, progress: JoinLoader) -> None:

@@ -257,6 +257,12 @@ def kept_aggregates(old: InternalTopic, new: InternalTopic) -> tuple[str, ...]:
     return tuple(name for name, kind in new.aggregates.items() if f", {name}={kind}," in listed)
 
 
+def tables_with_state(stored: About, current: About) -> list[str]:
+    """Return the source tables' topics whose rows are stored, by the table itself or by a join or a group."""
+    held = set(stored.internal).union(*(each.copies for each in stored.internal.values()))
+    return [topic for topic in current.sources if not held.isdisjoint(current.topics_of(f"{topic}.table"))]
+
+
 def successor(stored: About, current: About) -> About:
     """Return the topology description to record when the program `current` replaces the program `stored`."""
     new_sinks = [each for each in current.sinks if each not in stored.sinks]
@@ -273,9 +279,6 @@ def successor(stored: About, current: About) -> About:
         prefers_plain_values=stored.prefers_plain_values,
         whole_keys=stored.whole_keys,
         added={topic: each for topic, each in stored.added.items() if topic in internal},
-        table_origins={
-            topic: each for topic, each in stored.table_origins.items() if stored.topics_of(f"{topic}.table")
-        },
         reprocessing=stored.reprocessing and replace(stored.reprocessing, is_pending=False),
     )
 

@@ -60,7 +60,10 @@ def _ordinary_updates(changed: Step, layout: Layout) -> Iterator[Change]:
         if step.operator is TableChanges:
             if any(it.role is Role.GROUP and _corrects(changed, it) for it in step.upstream()):
                 for reader in left_out(step, steps, ()):
-                    text = f"{reader} gets an update for each group of '{step.name}' that this changes"
+                    text = (
+                        f"{reader} gets an update for each group of '{step.name}' that this changes, so "
+                        "adding the updates up counts it again; aggregate groups as a table, with group_by"
+                    )
                     yield Change(text, is_exact=False)
         elif step.role is Role.SINK and step.is_table and _corrects(changed, step):
             text = (
