@@ -6,7 +6,6 @@ Coordinators, brokers and mirror links (the processes that copy the records) sha
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from hashlib import sha256
 from typing import Final
 
@@ -56,17 +55,6 @@ def skipped_offsets(mirror: MirrorRecord, partitions: int) -> dict[int, range]:
     if mirror.state in MIRROR_STATES or not any(gaps.values()):
         return gaps
     return dict.fromkeys(range(partitions), range(max(each.stop for each in gaps.values()))) | gaps
-
-
-def may_precede_unknown_gap(mirror: MirrorRecord, offsets: Mapping[int, int]) -> bool:
-    """Return whether offsets that `skipped_offsets` does not know may be unused after any of these.
-
-    The metadata has only the gaps of a topic's latest promotion, and none of a mirror's source.
-    """
-    if mirror.state in MIRROR_STATES:
-        return mirror.generation > 0 and bool(offsets)
-    is_earlier = (offsets.get(each.partition, each.offset) < each.offset for each in mirror.promotions)
-    return mirror.generation > 1 and any(is_earlier)
 
 
 def actual_gap(gap: range, *, end_offset: int) -> range:

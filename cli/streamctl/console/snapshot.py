@@ -22,7 +22,7 @@ from streamctl.reports.unseen import hidden_offline
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.tier_status import PartitionTier, TierStatus
-from streamkeep_common.mirroring import actual_gap, skipped_offsets
+from streamkeep_common.offset_gaps import count_outside, known_gaps
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -328,12 +328,11 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
 
 
 def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:
-    """Count a topic's offsets, without the millions that its latest failover or restore has skipped."""
-    gaps, total = skipped_offsets(topic.mirror, len(topic.partitions)), 0
+    """Count a topic's offsets, without the millions that its failovers and restores have skipped."""
+    gaps, total = known_gaps(topic.mirror, len(topic.partitions)), 0
     for each in leaders:
         first, end = each.log_start_offset, each.high_watermark
-        gap = actual_gap(gaps.get(each.partition, range(0)), end_offset=end)
-        total += len(range(first, end)) - len(range(max(first, gap.start), min(end, gap.stop)))
+        total += count_outside(gaps.get(each.partition, ()), first, end, end_offset=end)
     return total
 
 

@@ -382,6 +382,7 @@ class _Creation:
             backup.topics.add(
                 origin_id=topic.origin_id,
                 generation=topic.generation,
+                gaps=topic.gaps,
                 settings=_settings_of(self._described[each.topic]),
                 kafka_configs=self._described[each.topic].kafka_configs,
                 hold_cause=self._described[each.topic].deletion_hold.cause,

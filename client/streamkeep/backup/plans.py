@@ -114,6 +114,8 @@ def new_topic(
     mirror = topic.mirror
     mirror.state, mirror.link, mirror.generation = TOPIC_MIRROR, link, saved.generation
     mirror.peer_cluster_id, mirror.peer_topic_id = backup.point.cluster_id, point.topic_id
+    if saved.HasField("gaps"):
+        mirror.source_gaps.CopyFrom(saved.gaps)
     if name == source:  # Under another name it is another topic, and the original may still exist.
         mirror.origin_id = saved.origin_id
     for number, each in enumerate(point.partitions):

@@ -201,6 +201,7 @@ def new_mirror(
         peer_topic_id=source.topic_id,
         origin_id=source.origin_id,
         generation=source.generation,
+        source_gaps=source.gaps,
     )
     settings = {**_copied(source.settings), **(local_settings or {})}
     return NewTopic(
@@ -226,6 +227,12 @@ def has_lost_settings(source: SourceTopic, mirror: TopicInfo) -> bool:
         return False  # A recovered topic that is told to keep everything only looks like a rebuilt one.
     theirs, ours = {**BUILT_IN, **source.settings}, _copied(settings_in(mirror))
     return source.is_rebuilt and any(theirs.get(name, value) != value for name, value in ours.items())
+
+
+def has_outdated_gaps(source: SourceTopic, mirror: TopicInfo) -> bool:
+    """Return whether the mirror has all its source's partitions, but another history of their gaps."""
+    has_partitions = source.partitions <= len(mirror.partitions)
+    return has_partitions and source.gaps is not None and source.gaps != mirror.mirror.source_gaps
 
 
 def hold_change(source: SourceTopic, mirror: TopicInfo) -> DeletionHold | None:

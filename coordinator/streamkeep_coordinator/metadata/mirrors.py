@@ -19,7 +19,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, GAP_HISTORY_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import (
     MIRROR_STATES,
@@ -28,6 +28,7 @@ from streamkeep_common.mirroring import (
     read_only_error,
     state_name,
 )
+from streamkeep_common.offset_gaps import bounded
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.holds import hold_after_mirroring, hold_records
@@ -49,6 +50,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorCut,
     MirrorPromotion,
     MirrorRecord,
+    OffsetGap,
     ProducerIdsRecord,
     TopicState,
 )
@@ -84,6 +86,21 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
     if len(request.change_id) not in {0, ID_BYTES}:
         raise InvalidRequestError(f"change_id has {len(request.change_id)} bytes, not {ID_BYTES}")
     topics = _find_topics(image, request.changes)
+    draft, response = _drafted(
+        image, request, topics, with_gaps=image.feature_level >= GAP_HISTORY_FEATURE_LEVEL
+    )
+    if response.ByteSize() > MAX_ENTRY_BYTES:  # A failover matters more than exact counts.
+        draft, response = _drafted(image, request, topics, with_gaps=False)
+    if response.ByteSize() > MAX_ENTRY_BYTES:
+        raise InvalidRequestError(
+            "the change is too large for one metadata entry: change fewer topics at once"
+        )
+    return draft.decide(response, validate_only=request.validate_only)
+
+
+def _drafted(
+    image: ClusterImage, request: AlterMirrorsRequest, topics: Sequence[TopicImage], *, with_gaps: bool
+) -> tuple[Draft, AlterMirrorsResponse]:
     draft, mirrors = Draft(image), []
     for topic, change in zip(topics, request.changes, strict=True):
         if request.change_id and topic.mirror is not None and topic.mirror.change_id == request.change_id:
@@ -94,6 +111,8 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
         if change.HasField("held_retention") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
             mirror.held_retention.CopyFrom(change.held_retention)
             mirror.DiscardUnknownFields()
+        if with_gaps:
+            _add_gaps(mirror, topic, change, len(topic.partitions))
         mirrors.append(mirror)
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
@@ -101,12 +120,7 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
         draft.write(*hold_records(image, topic, hold_after_mirroring(topic, change)))
     if any(each.state == TOPIC_MIRROR for each in mirrors):
         draft.write(*separate_producer_ids(image))
-    response = AlterMirrorsResponse(mirrors=mirrors)
-    if response.ByteSize() > MAX_ENTRY_BYTES:
-        raise InvalidRequestError(
-            "the change is too large for one metadata entry: change fewer topics at once"
-        )
-    return draft.decide(response, validate_only=request.validate_only)
+    return draft, AlterMirrorsResponse(mirrors=mirrors)
 
 
 def new_mirror(
@@ -123,7 +137,10 @@ def new_mirror(
     empty = MirrorRecord(
         topic_id=topic.topic_id, state=TOPIC_MIRROR, origin_id=change.origin_id or topic.topic_id
     )
-    return MetadataRecord(mirror=_next_record(topic.name, empty, change, [1] * partitions))
+    mirror = _next_record(topic.name, empty, change, [1] * partitions)
+    if image.feature_level >= GAP_HISTORY_FEATURE_LEVEL:
+        _add_gaps(mirror, topic, change, partitions)
+    return MetadataRecord(mirror=mirror)
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
@@ -256,6 +273,32 @@ def _add_history(
     record.generation = min(generation + 1, MAX_GENERATION) if was_mirror and not is_mirror else generation
     if is_mirror:
         record.demotion_epochs.extend(before.demotion_epochs if was_mirror else epochs)
+
+
+def _add_gaps(record: MirrorRecord, topic: TopicImage, change: MirrorChange, partitions: int) -> None:
+    """Set `source_gaps` in `record`, the topic's new mirroring state.
+
+    Older clients send none. If they make the topic follow another log, its recorded gaps are forgotten,
+    because that log may have records there.
+    """
+    if change.HasField("source_gaps"):
+        record.source_gaps.CopyFrom(bounded(change.source_gaps, partitions))
+        record.DiscardUnknownFields()
+        _check_gaps(topic.name, record.source_gaps.gaps)
+    elif (before := topic.mirror) is not None and before.HasField("source_gaps"):
+        has_same_source = before.state in MIRROR_STATES and change.generation <= before.generation
+        if has_same_source or record.state not in MIRROR_STATES:
+            record.source_gaps.CopyFrom(before.source_gaps)
+
+
+def _check_gaps(name: str, gaps: Iterable[OffsetGap]) -> None:
+    ends: dict[int, int] = {}
+    for each in gaps:
+        if not ends.get(each.partition, 0) <= each.start_offset < each.end_offset <= MAX_OFFSET:
+            raise InvalidRequestError(
+                f"the gaps of {name}-{each.partition} must be ascending ranges of offsets that do not overlap"
+            )
+        ends[each.partition] = each.end_offset
 
 
 def _uncovered(earlier: Iterable[MirrorCut], new: Iterable[MirrorCut]) -> list[MirrorCut]:

@@ -190,6 +190,7 @@ class BackupTopic(_message.Message):
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     MIN_INSYNC_REPLICAS_FIELD_NUMBER: _builtins.int
     HOLD_CAUSE_FIELD_NUMBER: _builtins.int
+    GAPS_FIELD_NUMBER: _builtins.int
     origin_id: _builtins.bytes
     """The id that the topic had in the cluster where it was first created, 16 bytes."""
     generation: _builtins.int
@@ -212,6 +213,10 @@ class BackupTopic(_message.Message):
     def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The configs as Kafka's clients gave them, as in NewTopic."""
 
+    @_builtins.property
+    def gaps(self) -> _metadata_pb2.GapHistory:
+        """The offsets that its failovers and restores had skipped; absent = none or unknown."""
+
     def __init__(
         self,
         *,
@@ -223,10 +228,11 @@ class BackupTopic(_message.Message):
         replication_factor: _builtins.int = ...,
         min_insync_replicas: _builtins.int = ...,
         hold_cause: _metadata_pb2.HoldCause.ValueType = ...,
+        gaps: _metadata_pb2.GapHistory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["gaps", b"gaps"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "hold_cause", b"hold_cause", "kafka_configs", b"kafka_configs", "min_insync_replicas", b"min_insync_replicas", "origin_id", b"origin_id", "pointers", b"pointers", "replication_factor", b"replication_factor", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gaps", b"gaps", "generation", b"generation", "hold_cause", b"hold_cause", "kafka_configs", b"kafka_configs", "min_insync_replicas", b"min_insync_replicas", "origin_id", b"origin_id", "pointers", b"pointers", "replication_factor", b"replication_factor", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3327,6 +3327,7 @@ class MirrorChange(_message.Message):
     GENERATION_FIELD_NUMBER: _builtins.int
     REPLACES_ORIGIN_FIELD_NUMBER: _builtins.int
     HELD_RETENTION_FIELD_NUMBER: _builtins.int
+    SOURCE_GAPS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     expected_version: _builtins.int
@@ -3375,6 +3376,12 @@ class MirrorChange(_message.Message):
         hold on deletion.
         """
 
+    @_builtins.property
+    def source_gaps(self) -> _metadata_pb2.GapHistory:
+        """As in MirrorRecord. If absent, the recorded gaps are forgotten when the topic becomes a mirror or its source's
+        generation rises. The oldest gaps are dropped if there are too many. Ignored below feature level 26.
+        """
+
     def __init__(
         self,
         *,
@@ -3391,10 +3398,11 @@ class MirrorChange(_message.Message):
         generation: _builtins.int = ...,
         replaces_origin: _builtins.bool = ...,
         held_retention: _metadata_pb2.HeldRetention | None = ...,
+        source_gaps: _metadata_pb2.GapHistory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention", "source_gaps", b"source_gaps"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "held_retention", b"held_retention", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "replaces_origin", b"replaces_origin", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "held_retention", b"held_retention", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "replaces_origin", b"replaces_origin", "source_gaps", b"source_gaps", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

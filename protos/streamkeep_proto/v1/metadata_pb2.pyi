@@ -1500,6 +1500,7 @@ class MirrorRecord(_message.Message):
     DEMOTION_EPOCHS_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     HELD_RETENTION_FIELD_NUMBER: _builtins.int
+    SOURCE_GAPS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     state: Global___TopicState.ValueType
@@ -1548,6 +1549,12 @@ class MirrorRecord(_message.Message):
     def held_retention(self) -> Global___HeldRetention:
         """The retention that a restore has suspended; absent = none. From feature level 15 on."""
 
+    @_builtins.property
+    def source_gaps(self) -> Global___GapHistory:
+        """The gaps in the log from which the topic is or was copied. Those beyond `branches` are not in this log. From
+        feature level 26 on.
+        """
+
     def __init__(
         self,
         *,
@@ -1566,14 +1573,73 @@ class MirrorRecord(_message.Message):
         demotion_epochs: _abc.Iterable[_builtins.int] | None = ...,
         generation: _builtins.int = ...,
         held_retention: Global___HeldRetention | None = ...,
+        source_gaps: Global___GapHistory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held_retention", b"held_retention", "source_gaps", b"source_gaps"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "demotion_epochs", b"demotion_epochs", "generation", b"generation", "held_retention", b"held_retention", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "demotion_epochs", b"demotion_epochs", "generation", b"generation", "held_retention", b"held_retention", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "source_gaps", b"source_gaps", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MirrorRecord: _TypeAlias = MirrorRecord  # noqa: Y015
+
+@_typing.final
+class GapHistory(_message.Message):
+    """The offsets that a topic's failovers and restores have skipped. It is used only to count records."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GAPS_FIELD_NUMBER: _builtins.int
+    IS_COMPLETE_FIELD_NUMBER: _builtins.int
+    is_complete: _builtins.bool
+    """Whether the log is known to have no other such gaps."""
+    @_builtins.property
+    def gaps(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetGap]:
+        """Oldest first. The gaps of one partition ascend and do not overlap."""
+
+    def __init__(
+        self,
+        *,
+        gaps: _abc.Iterable[Global___OffsetGap] | None = ...,
+        is_complete: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gaps", b"gaps", "is_complete", b"is_complete"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GapHistory: _TypeAlias = GapHistory  # noqa: Y015
+
+@_typing.final
+class OffsetGap(_message.Message):
+    """Consecutive offsets that one failover or restore has skipped."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition number, from 0."""
+    start_offset: _builtins.int
+    """The first skipped offset."""
+    end_offset: _builtins.int
+    """The offset after the last skipped one."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        start_offset: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "partition", b"partition", "start_offset", b"start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OffsetGap: _TypeAlias = OffsetGap  # noqa: Y015
 
 @_typing.final
 class HeldRetention(_message.Message):

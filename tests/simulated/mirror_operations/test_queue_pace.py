@@ -6,12 +6,10 @@ import pytest
 
 from streamkeep import Producer, QueueConsumer
 from streamkeep.mirror.copying import group_offsets
-from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
 from tests.simulated.mirror_operations.scenes import fail_over
 from tests.simulator.backups.world import with_a_bucket
 from tests.simulator.regions import in_two_regions
-from tests.support.waiting import eventually
 
 
 async def limit_and_pause(region):
@@ -51,17 +49,6 @@ async def test_a_destination_below_the_feature_level_gets_the_jobs_and_a_warning
     with patch.object(group_offsets, "PACE_FEATURE_LEVEL", 10**6):
         assert await move(regions, fail_over) == ["queue-unlimited"]
     assert await state_in(regions.west) == (1, 0, False)
-
-
-@in_two_regions
-async def test_a_backlog_is_exact_after_a_failover_and_marked_as_uncertain_in_its_mirror(regions):
-    async def check():
-        original, copy = [await each.admin.describe_queue("q") for each in (regions.west, regions.east)]
-        assert (original.backlog, original.may_count_gaps, copy.may_count_gaps) == (3, False, True)
-
-    await move(regions, fail_over)
-    await regions.operate(failback, regions.config("jobs", "q.dead"))
-    await eventually(check, 20)
 
 
 @with_a_bucket

@@ -11,7 +11,7 @@ from itertools import islice
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.overdue import add_overdue
 from streamkeep_broker.groups.queues.state import PARKED, WAITING
-from streamkeep_common.mirroring import may_precede_unknown_gap
+from streamkeep_common.offset_gaps import may_precede_unknown_gap
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
 from streamkeep_common.share_groups import owning_group

@@ -49,7 +49,7 @@ from streamkeep_broker.groups.queues.state import (
 )
 from streamkeep_broker.groups.queues.workers import Offer, Worker, Workers
 from streamkeep_common.limits import MIB
-from streamkeep_common.mirroring import actual_gap
+from streamkeep_common.offset_gaps import count_outside
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     DUE_STEP_MS,
@@ -169,8 +169,8 @@ class Dispatcher:
         Each value is a flat array of (offset, delivery time) pairs.
         """
         self.blocked_count = 0
-        self.gaps: Mapping[int, tuple[int, int]] = {}
-        """The start and end of the offsets that a failover has left unused, by partition."""
+        self.gaps: Mapping[int, Sequence[range]] = {}
+        """The offsets that failovers have left unused, by partition."""
         self.end_of_log: Callable[[int], int] = lambda _: 0
         """Returns an offset that a partition's log is known to have reached."""
         self._skips: dict[int, tuple[int, int]] = {}
@@ -245,10 +245,11 @@ class Dispatcher:
 
     def count_between(self, partition: int, start: int, end: int) -> int:
         """Return the number of offsets from `start` up to `end` that can stand for jobs."""
-        first, stop = self.gaps.get(partition, (0, 0))
-        if end < stop < END:
-            stop = actual_gap(range(first, stop), end_offset=self.end_of_log(partition)).stop
-        return max(0, end - start) - max(0, min(end, stop) - max(start, first))
+        if not (gaps := self.gaps.get(partition)):
+            return max(0, end - start)
+        is_skipping = gaps[-1].stop == END
+        reached = END if is_skipping else max(end, self.end_of_log(partition))
+        return count_outside(gaps, start, end, end_offset=reached)
 
     def leased_to(self, member_id: str) -> int:
         """Return the number of records that are leased to the member."""

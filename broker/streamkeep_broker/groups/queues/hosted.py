@@ -37,7 +37,7 @@ from streamkeep_common.image.features import (
     SCHEDULE_FEATURE_LEVEL,
 )
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
-from streamkeep_common.mirroring import skipped_offsets
+from streamkeep_common.offset_gaps import known_gaps
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     MAX_DELAY_MS,
@@ -588,14 +588,15 @@ def _max_wait_ms(topic: TopicImage, queue: str) -> int:
     return MAX_DELAY_MS if is_kept else min(MAX_DELAY_MS, settings.retention_ms - 1)
 
 
-def _failover_gaps(topic: TopicImage | None) -> dict[int, tuple[int, int]]:
-    """Return the start and end of the offsets that the topic's latest failover has skipped, by partition."""
+def _failover_gaps(topic: TopicImage | None) -> dict[int, list[range]]:
+    """Return the offsets that the topic's failovers have skipped, by partition."""
     if topic is None or topic.mirror is None:
         return {}
+    gaps = known_gaps(topic.mirror, len(topic.partitions))
     if topic.mirror.state == TOPIC_PROMOTING:  # The skip is under way, and its end is not recorded yet.
-        return {each.partition: (each.offset, END) for each in topic.mirror.branches}
-    gaps = {} if topic.is_mirror else skipped_offsets(topic.mirror, len(topic.partitions))
-    return {partition: (each.start, each.stop) for partition, each in gaps.items()}
+        for each in topic.mirror.branches:
+            gaps.setdefault(each.partition, []).append(range(each.offset, END))
+    return gaps
 
 
 def _touches(settlement: Settlement, offsets: set[tuple[int, int]]) -> bool:

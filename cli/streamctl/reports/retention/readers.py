@@ -5,13 +5,14 @@ A reader is a consumer group, a queue or a share group. Sinks and Streams applic
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from streamkeep import TopicPartition
 from streamkeep_common.holds import hold_of, stops_compaction
-from streamkeep_common.mirroring import MIRROR_STATES, actual_gap, may_precede_unknown_gap, skipped_offsets
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.offset_gaps import count_outside, known_gaps, may_precede_unknown_gap
 from streamkeep_common.settings.topic import COMPACT, DELETE, RETAIN_FOR, retained_for
 from streamkeep_common.unread_ages import AgeSearch
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
@@ -62,20 +63,20 @@ class Log(NamedTuple):
     start: int
     end: int
     high_watermark: int
-    gap: range = range(0)
+    gaps: Sequence[range] = ()
     record_bytes: float = 0.0
 
     def records_in(self, first: int, end: int) -> int:
-        return len(range(first, end)) - len(range(max(first, self.gap.start), min(end, self.gap.stop)))
+        return count_outside(self.gaps, first, end, end_offset=self.high_watermark)
 
 
 def logs_of(topic: TopicInfo, leaders: Mapping[TopicPartition, LogDirReplica]) -> dict[TopicPartition, Log]:
     """Return the logs of the topic's partitions whose leaders have responded."""
-    gaps, logs = skipped_offsets(topic.mirror, len(topic.partitions)), {}
+    gaps, logs = known_gaps(topic.mirror, len(topic.partitions)), {}
     for number in range(len(topic.partitions)):
         if (leader := leaders.get(name := TopicPartition(topic.name, number))) is not None:
             start, end = leader.log_start_offset, leader.high_watermark
-            log = Log(start, end, end, actual_gap(gaps.get(number, range(0)), end_offset=end))
+            log = Log(start, end, end, gaps.get(number, ()))
             on_disk = log.records_in(max(start, leader.local_start_offset), end)
             logs[name] = log._replace(record_bytes=leader.size_bytes / max(1, on_disk))
     return logs

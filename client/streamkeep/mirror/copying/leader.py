@@ -63,7 +63,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.findings import Severity, messages
-from streamkeep_common.image.features import HOLD_FEATURE_LEVEL
+from streamkeep_common.image.features import GAP_HISTORY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
 from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -219,9 +219,11 @@ class Leader:
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
-        pairs = filter(None, (each.pair for each in plans.values()))
+        pairs = [each.pair for each in plans.values() if each.pair]
         if any(planning.hold_change(*each) is not None for each in pairs):
             await self._learn_level(HOLD_FEATURE_LEVEL)
+        if any(planning.has_outdated_gaps(*each) for each in pairs):
+            await self._learn_level(GAP_HISTORY_FEATURE_LEVEL)
         for _ in range(2):  # A mirror that the first pass has created is tiered in the second.
             has_changed = False
             for name, plan in plans.items():
@@ -258,8 +260,12 @@ class Leader:
             return False
         if self._first_topics:  # If this mirror is deleted, its successor must not begin later.
             self._first_topics.discard(source.name)
-        if source.generation > mirror.mirror.generation:  # A later promotion must outrank the source's.
-            change = MirrorChange(topic_id=mirror.topic_id, expected_version=mirror.mirror.version)
+        is_outranked = source.generation > mirror.mirror.generation  # A later promotion must rank higher.
+        stores_gaps = self._feature_level >= GAP_HISTORY_FEATURE_LEVEL
+        if is_outranked or (stores_gaps and planning.has_outdated_gaps(source, mirror)):
+            change = MirrorChange(
+                topic_id=mirror.topic_id, expected_version=mirror.mirror.version, source_gaps=source.gaps
+            )
             change.state, change.generation = TOPIC_MIRROR, source.generation
             await alter_mirrors(self._client, [change])
             return True

@@ -57,6 +57,7 @@ from streamkeep.mirror.sources.cluster import ClusterSource
 from streamkeep.mirror.sources.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
+from streamkeep_common.offset_gaps import history_for_copy
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorBranch
@@ -239,6 +240,8 @@ class Demotion:
             change.link, change.peer_cluster_id = self._config.name, cluster_id
             promoted = self._promoted[topic.name]
             change.peer_topic_id, change.generation = promoted.topic_id, promoted.mirror.generation
+            if (gaps := history_for_copy(promoted.mirror, len(promoted.partitions))) is not None:
+                change.source_gaps.CopyFrom(gaps)
             partitions = [planned[each] for each in partitions_in([topic])]
             change.cuts.extend(each.cut for each in partitions if each.cut is not None)
             changes.append(change)

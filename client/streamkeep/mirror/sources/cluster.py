@@ -22,6 +22,7 @@ from streamkeep_common.image.access import Acl
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import KIB
 from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
+from streamkeep_common.offset_gaps import history_for_copy
 from streamkeep_common.packed_queues import MAX_QUEUE_BYTES
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.broker_pb2 import (
@@ -189,5 +190,6 @@ def source_topic(topic: TopicInfo) -> SourceTopic:
         generation=mirror.generation,
         durability=durability_of(topic),
         hold=hold_of(topic),
+        gaps=history_for_copy(mirror, len(topic.partitions)),
         is_rebuilt=own == KEEP_EVERYTHING and any(it.leader_epoch >= LOST_EPOCHS for it in topic.partitions),
     )

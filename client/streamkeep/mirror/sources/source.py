@@ -12,7 +12,7 @@ from streamkeep.mirror.durability import Durability
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl
-from streamkeep_proto.v1.metadata_pb2 import DeletionHold
+from streamkeep_proto.v1.metadata_pb2 import DeletionHold, GapHistory
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
@@ -39,6 +39,7 @@ class SourceTopic(NamedTuple):
     """Whether it has only the settings that a rebuild of the cluster's metadata has given it."""
     durability: Durability = Durability()
     hold: DeletionHold = DeletionHold()
+    gaps: GapHistory | None = None
 
     @property
     def is_frozen(self) -> bool:

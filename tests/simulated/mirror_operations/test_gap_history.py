@@ -1,0 +1,91 @@
+"""A queue's counts leave out the offsets that failovers and restores have skipped, in every cluster."""
+
+from unittest.mock import patch
+
+import pytest
+
+from streamkeep import Producer
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.switchover import switchover
+from tests.simulated.mirror_operations.scenes import fail_over
+from tests.simulator.backups.world import with_a_bucket
+from tests.simulator.regions import in_two_regions
+from tests.support.waiting import eventually
+
+
+async def send_three(region, partition=0):
+    async with Producer(region.client) as producer:
+        for _ in range(3):
+            await (await producer.send("jobs", b"job", partition=partition))
+
+
+async def has_backlog(region, backlog, *, may_count_gaps=False):
+    async def check():
+        info = await region.admin.describe_queue("q")
+        assert (info.backlog, info.may_count_gaps) == (backlog, may_count_gaps)
+
+    await eventually(check, 30)
+
+
+async def fail_over_and_back(regions):
+    """Leave three jobs on each side of a gap, and return the config of the link from west to east."""
+    for topic in ("jobs", "q.dead"):
+        await regions.east.admin.create_topic(topic, partitions=1)
+    await regions.east.admin.create_queue("q", "jobs")
+    await send_three(regions.east)
+    await regions.stop_link(await regions.run_link(config := regions.config("jobs", "q.dead")))
+    await regions.operate(fail_over, config)
+    await send_three(regions.west)
+    await regions.operate(failback, config)
+    await regions.run_link(config.reversed())
+    return config.reversed()
+
+
+@pytest.mark.parametrize("way_back", [switchover, fail_over])
+def test_a_backlog_stays_exact_on_the_way_back(way_back):
+    @in_two_regions
+    async def story(regions):
+        config = await fail_over_and_back(regions)
+        await has_backlog(regions.east, 6)
+        await regions.operate(way_back, config)
+        await send_three(regions.east)
+        await has_backlog(regions.east, 9)
+        await has_backlog(regions.west, 6)
+
+    story()
+
+
+@with_a_bucket
+async def test_a_backlog_stays_exact_when_a_restored_topic_is_backed_up_and_restored(world):
+    await world.create_topic("jobs", 1)
+    await world.east.admin.create_queue("q", "jobs")
+    for backlog in (3, 6):
+        await send_three(world.east)
+        await world.back_up()
+        await world.east.admin.delete_groups(["q"])
+        for topic in await world.east.admin.list_topics():
+            if not topic.internal:
+                await world.east.admin.delete_topic(topic.name)
+        await world.restore(world.east)
+        await has_backlog(world.east, backlog)
+        await world.east.admin.alter_topic_settings("jobs", set={"tier": "on"})
+
+
+@in_two_regions
+async def test_a_link_reports_the_gap_of_an_added_partition(regions):
+    await fail_over_and_back(regions)
+    await regions.west.admin.add_partitions("jobs", 2)
+    await regions.sleep(1)
+    await send_three(regions.west, partition=1)
+    await has_backlog(regions.east, 9)
+
+
+@in_two_regions
+async def test_a_backlog_is_marked_as_uncertain_until_the_feature_level_is_raised(regions):
+    with (
+        patch("streamkeep_coordinator.metadata.mirrors.GAP_HISTORY_FEATURE_LEVEL", 10**6),
+        patch("streamkeep.mirror.copying.leader.GAP_HISTORY_FEATURE_LEVEL", 10**6),
+    ):
+        await fail_over_and_back(regions)
+        await has_backlog(regions.east, 10_000_006, may_count_gaps=True)
+    await has_backlog(regions.east, 6)
