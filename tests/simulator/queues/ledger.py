@@ -196,7 +196,8 @@ def _position(job):
 
 
 def _canonical(state):
-    parts = state.cursors.items(), state.holders.items(), state, state.spans.values()
+    ranges = [each.as_stored() for each in state]
+    parts = state.cursors.items(), state.holders.items(), ranges, state.spans.values()
     return repr(state.header), *map(sorted, parts)
 
 
