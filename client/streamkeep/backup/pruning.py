@@ -9,6 +9,7 @@ from functools import partial
 from streamkeep.backup import findings, stored
 from streamkeep.backup.archive import Archive, ListedBackup, Meter, in_parallel
 from streamkeep.backup.claims import ABANDONED_MS, leased, read_claims
+from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import (
     BackupError,
     BackupInfo,
@@ -42,7 +43,8 @@ async def prune_copies(
 
     The newest whole copy always stays, and so does what a running `copy_backup` needs. With `plan`, the
     result of a dry run, only copies that it lists are removed. Raises BackupError, and deletes nothing, in a
-    cluster's own folder or if a manifest is unreadable. An interrupted call can be repeated.
+    cluster's own folder, if a manifest is unreadable, or if that copy turns out to be damaged. An
+    interrupted call can be repeated.
     """
     rule = _Rule(keep, older_than_ms, names, plan)
     if (folder := await archive.backups_folder()) is None:
@@ -54,6 +56,7 @@ async def prune_copies(
         return await survey.plan(archive.clock.now_ms())
     async with leased(archive, folder) as lease:
         report = await survey.plan(lease.taken_ms)
+        await survey.verify_successor(report, progress)
         meter = Meter(report.size_bytes, progress)
 
         async def delete(key: str) -> None:
@@ -87,7 +90,7 @@ class _Rule:
         """Return those of the `copies`, which are oldest first, to remove. Raises BackupError."""
         if unknown := set(self.names).difference(each.name for each in copies):
             raise BackupError(f"there is no copy named {listed(unknown)}")
-        complete = [each for each in copies if not each.is_partial and each.cluster_id] or copies
+        complete = _of_all_topics(copies)
         whole = [each for each in complete if not each.problem]
         if whole and whole[-1].name in self.names:
             raise BackupError(f"{whole[-1].name} is the newest whole copy", advice=_COPY_FIRST)
@@ -142,6 +145,30 @@ class _Survey:
         details += (findings.COPY_RUNNING(item=each.name) for each in selected if each not in removed)
         details += [findings.OBJECTS_SPARED(total=f"{len(spared):,}")] if spared else []
         return PruneReport(removed, kept, len(doomed), sum(self.sizes[each] for each in doomed), details)
+
+    async def verify_successor(self, plan: PruneReport, progress: Progress) -> None:
+        """Raise BackupError if the newest whole copy has damage that a removed copy may not have.
+
+        Objects that all of them share are not read, so a regular prune reads only what is new.
+        """
+        whole = [each for each in _of_all_topics(plan.kept) if not each.problem]
+        if not (whole and plan.removed):
+            return
+        backup = await self.archive.find(whole[-1].name)
+        removed = sum(self._bits[each.name] for each in plan.removed)
+        pieces = [piece for each in backup.partitions for piece in await backup.pieces(each)]
+        unshared = [each for each in pieces if removed & ~self._users[each.name]]
+        meter = Meter(sum(each.size_bytes for each in unshared), progress)
+
+        async def read(piece: Piece) -> None:
+            try:
+                await backup.read(piece)
+            except UnreadableObjectError as error:
+                message = f"the copy {backup.info.name} is damaged: {error.message}"
+                raise BackupError(message, advice=_COPY_FIRST) from None
+            meter.add(piece.size_bytes)
+
+        await in_parallel(read, unshared)
 
     async def _objects(self) -> dict[str, StoredObject]:
         """Return the partitions' objects and manifests. Whatever else the folder has is left alone."""
@@ -209,6 +236,11 @@ class _Survey:
                 found.add(base)
                 due.append(base)
         return found
+
+
+def _of_all_topics(copies: Sequence[BackupInfo]) -> Sequence[BackupInfo]:
+    """Leave out the partial copies, unless there are no others."""
+    return [each for each in copies if not each.is_partial and each.cluster_id] or copies
 
 
 def _own_folder(archive: Archive, folder: str) -> BackupError:

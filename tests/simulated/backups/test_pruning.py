@@ -172,3 +172,18 @@ async def test_a_prune_stops_before_its_lease_ends_and_a_copy_needs_no_right_to_
                     await lease.delete(keys(vault, ".log")[0])
         await prune_copies(vault, keep=1)
     assert vault.bucket.objects == (await vault_with(world, names[3:])).bucket.objects
+
+
+@with_a_bucket
+async def test_intact_copies_do_not_give_way_to_one_with_a_wrong_checksum(world):
+    names = await four_backups(world)
+    vault = await vault_with(world, names)
+    for key in keys(vault, ".log")[2:]:
+        vault.bucket.flip_bit(key, 120)
+        before = dict(vault.bucket.objects)
+        with pytest.raises(BackupError, match="is damaged"):
+            await prune_copies(vault, keep=1)
+        assert vault.bucket.objects == before
+        await copy_backup(world.archive(), vault)
+    await prune_copies(vault, keep=1)
+    assert await verified(vault) == names[3:]
