@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
-	streams-differential streams-foreign-keys newest-python floors \
+	streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network
 
@@ -200,6 +200,9 @@ allocations: setup ## Memory that decompression bombs make a broker allocate
 gateway: setup ## Node, Go, Java and Chromium behind nginx, while handlers fail and servers die; needs micromamba (RECORDS, ONLY=handlers)
 	tests/trials/gateway/install.sh trial
 	$(BIN)/python -m tests.trials.gateway $(if $(RECORDS),--records $(RECORDS)) $(if $(ONLY),--only $(ONLY))
+
+use-cases: setup ## The page "Use cases" with real programs, while a broker is killed; needs Debian 12, micromamba, Go and Maven (ONLY, PORT)
+	@$(BIN)/python -m tests.trials.use_cases $(if $(ONLY),--only $(ONLY)) $(if $(PORT),--port $(PORT))
 
 interop: setup ## Clients in Go, Node and grpcurl, generated from the protos (WRITERS)
 	@$(BIN)/python -m tests.trials.interop $(WRITERS)

@@ -49,7 +49,11 @@ class Block(NamedTuple):
 
 def blocks(path: str) -> list[Block]:
     """Those of a document of the checkout."""
-    return [Block(*found) for found in _BLOCK.findall((ROOT / path).read_text())]
+    return blocks_in((ROOT / path).read_text())
+
+
+def blocks_in(text: str) -> list[Block]:
+    return [Block(*found) for found in _BLOCK.findall(text)]
 
 
 class Typist:

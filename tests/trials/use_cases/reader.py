@@ -1,0 +1,121 @@
+"""Follows the sections of the page, changing only their addresses."""
+
+import json
+import os
+import re
+import sys
+import time
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from streamkeep.blocking import Admin
+from tests.support.documents import ROOT, Typist, blocks_in
+from tests.support.ports import reserve_address
+from tests.support.waiting import DEADLINE_S
+from tests.trials.gateway.programs import Program
+
+_INTRODUCTION, *_SECTIONS = (ROOT / "docs/guides/use-cases.md").read_text().split("\n## ")
+SECTIONS = {each.partition("\n")[0].lower().replace(" ", "-"): blocks_in(each) for each in _SECTIONS}
+
+
+class Reader(Typist):
+    """`changes` maps printed texts to their replacements. Any other `localhost:PORT` gets a free port.
+
+    `variables` are added to the environment of the section's commands.
+    """
+
+    def __init__(self, home):
+        super().__init__(home)
+        self.home, self.changes, self.variables = home, {}, {}
+        (home / "examples").symlink_to(ROOT / "examples")
+
+    @contextmanager
+    def cluster(self, port):
+        (start,) = blocks_in(_INTRODUCTION)[0].commands()
+        kafka, gateway = (port + 200, port + 210) if port else (0, 0)
+        try:
+            self.type(f"{start} --port-base {port} --kafka-port {kafka} --gateway-port {gateway}")
+            processes = json.loads(self.type("streamctl dev status -o json"))
+            self.bootstrap = processes[0]["address"]
+            brokers = [each["kafka_address"] for each in processes if each["role"] == "broker"]
+            self.kafka_bootstrap = ",".join(brokers)
+            self.changes |= {f"localhost:{9092 + number}": each for number, each in enumerate(brokers)}
+            self.changes["localhost:7101"] = self.bootstrap
+            self.changes["localhost:8082"] = processes[0]["gateway_url"].split("/")[2]
+            yield self
+        finally:
+            self.type("streamctl dev stop")
+
+    @contextmanager
+    def section(self, name):
+        """Afterwards, stop the section's programs, and start the broker that it killed."""
+        self._name, self._programs, self._killed = name, [], None
+        changes = dict(self.changes)
+        try:
+            with ExitStack() as self._running:
+                yield
+            assert self._killed, "the section has killed no broker"
+        finally:
+            self.changes, self.variables = changes, {}
+            if self._killed:
+                self.type(f"streamctl dev start-process broker {self._killed}")
+
+    def environment(self):
+        path = os.pathsep.join(
+            map(str, (Path(sys.executable).parent, ROOT / ".servers/bin", os.environ["PATH"]))
+        )
+        return super().environment() | {"PATH": path} | self.variables
+
+    def moved(self, text):
+        def replacement(found):
+            if found[0] not in self.changes:
+                self.changes[found[0]] = reserve_address()
+            return self.changes[found[0]]
+
+        return re.sub("|".join([*map(re.escape, self.changes), r"localhost:\d+"]), replacement, text)
+
+    def printed(self, title):
+        """Return the text of the section's block with that title."""
+        (text,) = (each.text for each in SECTIONS[self._name] if each.title == title)
+        return self.moved(text)
+
+    def follow_section(self):
+        """Save the section's files, run its untitled commands, and compare the output that it shows."""
+        for block in SECTIONS[self._name]:
+            if "." in block.title:
+                (self.home / block.title).write_text(self.moved(block.text))
+        output = ""
+        for block in SECTIONS[self._name]:
+            if block.kind == "sh" and not block.title:
+                output = "".join(map(self.type, block.commands()))
+            elif block.kind == "text" and not block.title:
+                assert output == block.text, f"the page says:\n{block.text}but it printed:\n{output}"
+
+    def type(self, line):
+        """Return what a command prints. One that ends with `&` runs until the section ends."""
+        line = self.moved(line).replace(".venv/bin/", "").strip()
+        if not line.endswith("&"):
+            return self.run(["bash", "-eo", "pipefail", "-c", line])
+        name = f"{self._name}-{len(self._programs)}-{Path(line.split()[0]).name}"
+        program = Program(self.home, name, "bash", "-c", f"exec {line[:-1]}", **self.environment())
+        self._programs.append(self._running.enter_context(program))
+        return ""
+
+    def kill_leader(self, topic):
+        """Kill the broker that leads the topic's first partition. It stays down for the whole section."""
+        with Admin(self.bootstrap) as admin:
+            self._killed = admin.describe_topic(topic).partitions[0].leader
+        self.type(f"streamctl dev kill-process broker {self._killed}")
+        print(f"  killed broker {self._killed}, a leader of {topic}", flush=True)
+
+    def expect(self, what, read, expected=True):
+        """Wait until `read()` returns what is expected. The section's programs must run meanwhile."""
+        deadline_s = time.perf_counter() + DEADLINE_S
+        while (found := read()) != expected:
+            for each in self._programs:
+                assert each.process.poll() is None, f"{each.name} has exited: {each.errors[-2_000:]}"
+            assert time.perf_counter() < deadline_s, (
+                f"{what}: expected {expected!r:.2000}, found {found!r:.2000}"
+            )
+            time.sleep(0.5)
+        print(f"  {what}", flush=True)
