@@ -1,0 +1,45 @@
+"""The search for records that a time bound cuts off, judged by looking at every record."""
+
+import random
+
+import duckdb
+import pytest
+
+from streamkeep.datatypes.time_bounds import LateSearch, exact_condition
+
+
+def searched(rest, until_ms, time_of):
+    search, read = LateSearch(rest, until_ms), 0
+    while window := search.next_window():
+        assert window[0] in rest and window[-1] in rest
+        search.add(window, list(map(time_of, window)))
+        read += len(window)
+    assert read < 2_700
+    return search.found
+
+
+@pytest.mark.parametrize("count", [0, 1, 999, 1_400, 10**9])
+def test_ordered_timestamps_have_no_late_record(count):
+    assert searched(range(7, 7 + count), 7, lambda offset: offset) is None
+
+
+def test_one_late_record_is_found_anywhere_in_a_short_partition():
+    for late in range(1, 1_300, 13):
+        assert searched(range(1_300), 5, lambda offset, late=late: 4 if offset == late else 5) == (late, 4)
+
+
+def test_the_start_of_a_repeated_period_is_found_in_a_long_partition():
+    rng = random.Random(1)
+    for _ in range(200):
+        period, loads = rng.randint(100, 10 ** rng.randint(3, 8)), rng.randint(2, 40)
+        found = searched(range(3, period * loads), 3, lambda offset, period=period: offset % period)
+        assert found and found.offset % period == found.timestamp_ms < 3, (period, loads)
+
+
+@pytest.mark.parametrize(("since_ms", "until_ms"), [(1_000, 2_001), (None, 60_000), (5, None), (5, 2**62)])
+def test_the_condition_selects_exactly_the_range_in_any_time_zone(since_ms, until_ms):
+    with duckdb.connect() as database:
+        database.execute("set timezone = 'Asia/Tokyo'")
+        times = "select range as ms, make_timestamptz(range * 1000) as _timestamp from range(70000)"
+        query = f"select min(ms), max(ms) + 1 from ({times}) where {exact_condition(since_ms, until_ms)}"
+        assert database.sql(query).fetchall() == [(since_ms or 0, min(until_ms or 70_000, 70_000))]
