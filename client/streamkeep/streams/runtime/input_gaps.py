@@ -1,8 +1,8 @@
-"""Finds what retention and compaction have removed from the input that an application reads again."""
+"""Finds what retention and compaction have removed from input that an application has yet to read."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
@@ -32,6 +32,24 @@ async def describe_gaps(client: Client, starts: Mapping[str, int], tables: Conta
                 )
         except StreamkeepError as error:
             warnings.append(f"{records} may be missing; the topic could not be checked: {error.message}")
+    return warnings
+
+
+async def describe_lost_history(client: Client, topics: Iterable[str], step: str) -> list[str]:
+    """Return warnings for the topics that a new fold cannot read from their first record."""
+    admin, warnings = ClusterAdmin(client), []
+    for topic, count in (await partition_counts(admin, topics)).items():
+        try:
+            starts = await _offsets(admin, [TopicPartition(topic, each) for each in range(count)], "earliest")
+        except StreamkeepError as error:
+            warnings.append(f"could not check whether topic '{topic}' has all its history: {error.message}")
+            continue
+        if any(starts.values()):
+            warnings.append(
+                f"the results of the new step '{step}' may be incomplete, because topic '{topic}' has lost "
+                "its oldest records to retention or deletion. If the fold needs the whole history, restore "
+                "it from a backup, and set the topic's 'retention_ms' and 'retention_bytes' to -1"
+            )
     return warnings
 
 
