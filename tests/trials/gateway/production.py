@@ -81,7 +81,11 @@ def _nginx(folder, port, first, second):
     addresses = (first.http, first.grpc, second.http, second.grpc)
     changes = {f"127.0.0.1:{printed}": address for printed, address in enumerate(addresses, 8082)}
     changes |= {"listen 443": f"listen 127.0.0.1:{port}", "/etc/nginx": str(folder)}
-    (folder / "gateway.conf").write_text(guide.printed("gateway.conf", changes))
+    return nginx_with(folder, guide.printed("gateway.conf", changes))
+
+
+def nginx_with(folder, configuration):
+    (folder / "gateway.conf").write_text(configuration)
     (folder / "nginx.conf").write_text(_NGINX)
     options = (
         "-p",

@@ -50,7 +50,16 @@ def application(gateway: Gateway) -> ASGIApp:
 
     if not (origins := gateway.options.allow_origins):
         return serve
-    return CORSMiddleware(serve, origins, ("GET", "POST"), ["*"], allow_private_network=True)
+    # A browser sends every beacon with credentials. With logins, those would include a password that it
+    # remembers, which no page may use.
+    return CORSMiddleware(
+        serve,
+        origins,
+        ("GET", "POST"),
+        ["*"],
+        allow_credentials=not gateway.options.login,
+        allow_private_network=True,
+    )
 
 
 async def _call(gateway: Gateway, route: Route, exchange: Exchange) -> None:

@@ -13,6 +13,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope, Send
 
 from streamkeep_services.gateway.errors import CallError
+from streamkeep_services.gateway.http.compression import content_encoding, decompressed
 from streamkeep_services.gateway.options import MAX_REQUEST_BYTES, TIMEOUT_S
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -47,9 +48,8 @@ class Exchange:
             raise ValueError(f"the query is invalid: {error}") from None
 
     async def body(self, on_growth: Callable[[int], None]) -> bytes:
-        """Return the body. `on_growth` is told its size so far, and may refuse it."""
-        if self.request.headers.get("content-encoding", "identity").lower() != "identity":
-            raise CallError(415, "the gateway does not decompress; send the body without a Content-Encoding")
+        """Return the decompressed body. `on_growth` is told how much has arrived, and may refuse it."""
+        encoding = content_encoding(self.request.headers.getlist("content-encoding"))
         body, declared = bytearray(), int(self.request.headers.get("content-length", 0))
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -63,7 +63,7 @@ class Exchange:
             raise CallError(408, f"the body has not arrived within {TIMEOUT_S} s") from None
         except ClientDisconnect:
             raise CallError(499, "the client has disconnected") from None
-        return bytes(body)
+        return decompressed(bytes(body), encoding)
 
     async def fail_when_disconnected(self) -> None:
         while (await self.request.receive())["type"] != "http.disconnect":

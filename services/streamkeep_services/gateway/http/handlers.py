@@ -6,7 +6,7 @@ import re
 from itertools import chain
 
 import msgspec
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET
 from msgspec.json import encode
 
 from streamkeep_common.limits import KIB, MIB
@@ -15,11 +15,12 @@ from streamkeep_services.gateway.core import Gateway, first_of
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats
 from streamkeep_services.gateway.http import shapes
-from streamkeep_services.gateway.http.exchange import JSON, Exchange, json_text, parse
+from streamkeep_services.gateway.http.exchange import JSON, Exchange, parse
+from streamkeep_services.gateway.http.plain_bodies import repeated_bytes, split_records, whole_record
 from streamkeep_services.gateway.http.records import confluent_records, json_records, new_records
 from streamkeep_services.gateway.options import HEARTBEAT_S
 from streamkeep_services.gateway.reading import Reading, Selection, Step, read
-from streamkeep_services.gateway.relay import NewRecords, Share, Start
+from streamkeep_services.gateway.relay import Share, Start
 
 EVENTS = "text/event-stream"
 CONFLUENT = "application/vnd.kafka.v2+json"
@@ -35,21 +36,9 @@ async def publish_record(
     gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.RecordQuery
 ) -> None:
     """Store the body, byte for byte, as the value of one record."""
-    kept = set(map(str.lower, query.header))
-    if secret := kept & _SECRET_HEADERS:
-        raise ValueError(f"the header {min(secret)} holds credentials, and cannot be stored")
-    headers = [
-        (name.decode(), value) for name, value in exchange.request.headers.raw if name.decode() in kept
-    ]
+    headers = _kept_headers(exchange, query)
     body = await _body(gateway, caller, exchange)
-    records = NewRecords(
-        [json_text(body) if query.value_format == "registry" else body],
-        [_key(query)],
-        [headers] if headers else (),
-        _column(query.partition),
-        due_ms=_column(query.due_ms),
-        due_after_ms=_column(query.due_after_ms),
-    )
+    records = whole_record(body, query, headers)
     (position,) = await gateway.publish(
         caller, exchange.path["topic"], records, _formats(caller, query), len(body)
     )
@@ -59,11 +48,16 @@ async def publish_record(
 async def publish_batch(
     gateway: Gateway, caller: Caller, exchange: Exchange, query: shapes.BatchQuery
 ) -> None:
-    """Store several records."""
+    """Store several records: those of a Batch or, with `split`, one for each JSON line or array item."""
+    headers = _kept_headers(exchange, query)
     body = await _body(gateway, caller, exchange)
-    records = new_records(parse(body, shapes.Batch))
+    if query.split is UNSET:
+        records = new_records(parse(body, shapes.Batch))
+    else:
+        records = split_records(body, query, headers)
+    size_bytes = len(body) + len(records.values) * repeated_bytes(query, headers)
     positions = await gateway.publish(
-        caller, exchange.path["topic"], records, _formats(caller, query), len(body)
+        caller, exchange.path["topic"], records, _formats(caller, query), size_bytes
     )
     await exchange.respond(encode(shapes.Positions([shapes.Position(*each) for each in positions])))
 
@@ -168,8 +162,11 @@ async def _body(gateway: Gateway, caller: Caller, exchange: Exchange) -> bytes:
         return await exchange.body(count)
 
 
-def _column(number: int | UnsetType) -> list[int]:
-    return [] if number is UNSET else [number]
+def _kept_headers(exchange: Exchange, query: shapes.RecordQuery) -> list[tuple[str, bytes]]:
+    kept = set(map(str.lower, query.header))
+    if secret := kept & _SECRET_HEADERS:
+        raise ValueError(f"the header {min(secret)} holds credentials, and cannot be stored")
+    return [(name.decode(), value) for name, value in exchange.request.headers.raw if name.decode() in kept]
 
 
 def _start(query: shapes.EventsQuery, default: str) -> Start:
@@ -181,7 +178,7 @@ def _start(query: shapes.EventsQuery, default: str) -> Start:
     )
 
 
-def _key(query: shapes.RecordQuery | shapes.EventsQuery) -> bytes | None:
+def _key(query: shapes.EventsQuery) -> bytes | None:
     return None if query.key is UNSET else query.key.encode()
 
 

@@ -32,16 +32,11 @@ class FormatQuery(Strict):
     value_format: Format = "bytes"
 
 
-class BatchQuery(FormatQuery):
-    """The options of a batch."""
+class RecordQuery(FormatQuery):
+    """The rest of a record whose value is the body."""
 
     key_message: MessageType = ""
     value_message: MessageType = ""
-
-
-class RecordQuery(BatchQuery):
-    """The rest of a record whose value is the body."""
-
     key: Annotated[str, Meta(description="The record's key.")] | UnsetType = UNSET
     partition: Annotated[Partition, Meta(description="By default the key decides.")] | UnsetType = UNSET
     header: Annotated[tuple[str, ...], Meta(description="The HTTP headers to store with the record.")] = ()
@@ -52,6 +47,32 @@ class RecordQuery(BatchQuery):
     ignore: Annotated[
         tuple[str, ...], Meta(description="The sender's own query parameters, or `*` for all unknown ones.")
     ] = ()
+    key_field: Annotated[
+        tuple[str, ...],
+        Meta(max_length=16, description="Instead of `key`: the JSON fields that make the key."),
+    ] = ()
+
+    def __post_init__(self) -> None:
+        if self.key_field and self.key is not UNSET:
+            raise ValueError("give either `key` or `key_field`, not both")
+
+
+class BatchQuery(RecordQuery):
+    """The options of a batch. With `split`, they include the rest of each record."""
+
+    split: (
+        Annotated[
+            Literal["lines", "array"],
+            Meta(description="The body has only the records' values, as JSON lines or as a JSON array."),
+        ]
+        | UnsetType
+    ) = UNSET
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        for name in ("key", "key_field", "partition", "header", "due_ms", "due_after_ms"):
+            if self.split is UNSET and getattr(self, name) not in (UNSET, ()):
+                raise ValueError(f"`{name}` needs split=lines or split=array")
 
 
 class EventsQuery(FormatQuery):

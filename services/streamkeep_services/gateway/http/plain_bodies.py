@@ -1,0 +1,108 @@
+"""Makes records of a body that has only their values. The query gives the rest. Performs no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import islice, takewhile
+
+import msgspec
+from msgspec import UNSET, Raw, UnsetType
+
+from streamkeep.datatypes.values import decode, key_of
+from streamkeep_services.gateway.errors import CallError
+from streamkeep_services.gateway.http import shapes
+from streamkeep_services.gateway.http.exchange import json_text, parse
+from streamkeep_services.gateway.options import MAX_HTTP_RECORDS, MAX_REQUEST_BYTES
+from streamkeep_services.gateway.relay import NewRecords
+
+Headers = Sequence[tuple[str, bytes]]
+
+_LINE_WITH_TEXT = re.compile(rb"[^ \t\r\n][^\n]*")
+_FIELDS = msgspec.json.Decoder(dict[str, Raw])
+_INVALID = (ValueError, msgspec.DecodeError, RecursionError)
+
+
+def whole_record(body: bytes, query: shapes.RecordQuery, headers: Headers) -> NewRecords:
+    """Return one record whose value is the body."""
+    try:
+        key = _key(body, query)
+    except _INVALID as error:
+        raise ValueError(f"the body is invalid: {error}") from None
+    return _records([json_text(body) if query.value_format == "registry" else body], [key], query, headers)
+
+
+def split_records(body: bytes, query: shapes.BatchQuery, headers: Headers) -> NewRecords:
+    """Return a record for each JSON line, or each item of a JSON array. A ValueError names the bad one."""
+    parts = list(islice(_lines(body) if query.split == "lines" else _items(body), MAX_HTTP_RECORDS + 1))
+    if len(parts) > MAX_HTTP_RECORDS:
+        raise ValueError(f"a request may have at most {MAX_HTTP_RECORDS} records; send fewer at a time")
+    if len(parts) * repeated_bytes(query, headers) > MAX_REQUEST_BYTES:
+        raise CallError(
+            413, f"the key and headers of {len(parts)} records exceed {MAX_REQUEST_BYTES} bytes; send fewer"
+        )
+    values, keys = [], []
+    for place, text in parts:
+        try:
+            values.append(msgspec.json.format(text.decode(), indent=-1).encode())
+            keys.append(_key(text, query))
+        except _INVALID as error:
+            raise ValueError(f"{place} is invalid, so nothing was stored: {error}") from None
+    return _records(values, keys, query, headers)
+
+
+def repeated_bytes(query: shapes.RecordQuery, headers: Headers) -> int:
+    """Return the size of what the request has once, and each of its records gets."""
+    key = b"" if query.key is UNSET else query.key.encode()
+    return len(key) + sum(len(name) + len(value) for name, value in headers)
+
+
+def _lines(body: bytes) -> Iterator[tuple[str, bytes]]:
+    text, number, previous_end = json_text(body), 1, 0
+    for line in _LINE_WITH_TEXT.finditer(text):
+        number += text.count(b"\n", previous_end, line.start())
+        previous_end = line.end()
+        yield f"line {number}", line[0]
+
+
+def _items(body: bytes) -> Iterator[tuple[str, bytes]]:
+    items = msgspec.structs.astuple(parse(body, _first_items()))
+    for number, item in enumerate(takewhile(len, items), 1):
+        yield f"item {number} of the array", bytes(item)
+
+
+@cache
+def _first_items() -> type[msgspec.Struct]:
+    """Return a type that keeps one item more than a request may have, and skips the rest.
+
+    A list's length is checked only after decoding, when two million tiny items would have taken 100 MiB.
+    """
+    fields = [(f"item_{index}", Raw, Raw()) for index in range(MAX_HTTP_RECORDS + 1)]
+    return msgspec.defstruct("FirstItems", fields, array_like=True)
+
+
+def _key(value: bytes, query: shapes.RecordQuery) -> bytes | None:
+    if not (names := query.key_field):
+        return None if query.key is UNSET else query.key.encode()
+    fields = _FIELDS.decode(json_text(value))
+    key = key_of(fields | {name: decode(bytes(fields[name])) for name in names if name in fields}, names)
+    if key is not None and len(names) == 1 and query.key_format == "registry":
+        return bytes(fields[names[0]])  # A schema is applied to JSON, so a string keeps its quotes.
+    return key
+
+
+def _records(
+    values: list[bytes], keys: list[bytes | None], query: shapes.RecordQuery, headers: Headers
+) -> NewRecords:
+    def column(number: int | UnsetType) -> list[int]:
+        return [] if number is UNSET else [number] * len(values)
+
+    return NewRecords(
+        values,
+        keys,
+        [headers] * len(values) if headers else (),
+        column(query.partition),
+        due_ms=column(query.due_ms),
+        due_after_ms=column(query.due_after_ms),
+    )
