@@ -11,6 +11,8 @@ from msgspec import Struct
 
 from streamkeep.streams import App, collect, count, hopping
 
+SYSLOG_ERRORS = {"emerg", "alert", "crit", "err"}
+
 
 class Entry(Struct):
     level: str
@@ -23,9 +25,16 @@ def parse(line: str) -> Entry:
     return Entry(level, service, message)
 
 
+def normalized(entry: Entry) -> Entry:
+    """Translate syslog's severities, and remove the space with which its messages can begin."""
+    level = "ERROR" if entry.level in SYSLOG_ERRORS else entry.level.upper()
+    return Entry(level, entry.service, entry.message.removeprefix(" "))
+
+
 app = App("log-aggregation", errors="unparsed-logs")
 text = app.stream("text-logs", value=str).map(parse, value=Entry)
-entries = text.merge(app.stream("json-logs", value=Entry)).key_by(lambda entry: entry.service)
+structured = app.stream("json-logs", value=Entry).map(normalized, value=Entry)
+entries = text.merge(structured).key_by(lambda entry: entry.service)
 entries.to("logs")
 
 errors = entries.filter(lambda entry: entry.level == "ERROR").window(hopping("10m", every="5m"), grace="30s")

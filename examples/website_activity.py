@@ -6,9 +6,11 @@ streamctl streams run examples/website_activity.py --until end
 streamctl consume visits --exit-at-end
 """
 
+from typing import Any
+
 from msgspec import Struct
 
-from streamkeep.streams import App, count, first, last, session
+from streamkeep.streams import App, Record, Window, count, first, last, session
 
 
 class Click(Struct):
@@ -16,12 +18,19 @@ class Click(Struct):
     page: str
 
 
-app = App("visits")
+def row_of(record: Record[str, Window[dict[str, Any]]]) -> dict[str, Any]:
+    """Return a visit as a flat row for a database, with its start in Unix seconds."""
+    return {"user": record.key, "start": record.value.start_ms // 1000, **record.value.value}
+
+
+# A browser can send anything, which must not stop the application.
+app = App("visits", errors="unreadable-clicks")
 clicks = app.stream("clicks", value=Click).key_by(lambda click: click.user)
 visits = clicks.window(session("30m"), grace="1m").agg(
     pages=count(), entry=first(lambda click: click.page), exit=last(lambda click: click.page)
 )
 visits.to("visits")
+visits.records().map(row_of).to("visit-rows")
 
 # The pages on which visitors arrive and leave at once.
 bounces = visits.filter(lambda visit: visit.value["pages"] == 1)
