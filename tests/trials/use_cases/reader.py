@@ -3,14 +3,16 @@
 import json
 import os
 import re
+import signal
+import socket
 import sys
 import time
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from streamkeep.blocking import Admin
+from streamkeep.blocking import Admin, Consumer
 from tests.support.documents import ROOT, Typist, blocks_in
-from tests.support.ports import reserve_address
+from tests.support.ports import HOST, reserve_address
 from tests.support.waiting import DEADLINE_S
 from tests.trials.gateway.programs import Program
 
@@ -49,7 +51,7 @@ class Reader(Typist):
     @contextmanager
     def section(self, name):
         """Afterwards, stop the section's programs, and start the broker that it killed."""
-        self._name, self._programs, self._killed = name, [], None
+        self._name, self._programs, self._killed = name, {}, None
         changes = dict(self.changes)
         try:
             with ExitStack() as self._running:
@@ -98,8 +100,46 @@ class Reader(Typist):
             return self.run(["bash", "-eo", "pipefail", "-c", line])
         name = f"{self._name}-{len(self._programs)}-{Path(line.split()[0]).name}"
         program = Program(self.home, name, "bash", "-c", f"exec {line[:-1]}", **self.environment())
-        self._programs.append(self._running.enter_context(program))
+        self._programs[line[:-1]] = self._running.enter_context(program)
+        self._running.callback(program.stop, signal.SIGTERM)  # So that it ends its child processes.
         return ""
+
+    def program(self, words):
+        """Return the running program whose command has these words."""
+        return self._programs[self._command_with(words)]
+
+    def stop(self, words):
+        program = self._programs.pop(self._command_with(words))
+        assert program.stop(signal.SIGTERM) == 0, program.errors
+
+    def close_windows(self):
+        """Run the section's application to the end of its input, instead of waiting for time to pass."""
+        command = self._command_with("streams run")
+        self.stop(command)
+        self.type(f"{command} --until end")
+
+    def _command_with(self, words):
+        (command,) = (each for each in self._programs if words in each)
+        return command
+
+    def values(self, topic):
+        """Return the JSON values of a topic's committed records."""
+        with Consumer(self.bootstrap) as consumer:
+            consumer.assign(partitions := consumer.partitions_for(topic))
+            return [
+                json.loads(each.value) for each in consumer.records(until=consumer.end_offsets(partitions))
+            ]
+
+    def port(self, printed):
+        """Return the port that stands for a printed one."""
+        return int(self.moved(f"localhost:{printed}").rpartition(":")[2])
+
+    def wait_for_listener(self, name, printed_port):
+        def is_listening():
+            with socket.socket() as probe:
+                return probe.connect_ex((HOST, self.port(printed_port))) == 0
+
+        self.expect(f"{name} listens", is_listening)
 
     def kill_leader(self, topic):
         """Kill the broker that leads the topic's first partition. It stays down for the whole section."""
@@ -112,7 +152,7 @@ class Reader(Typist):
         """Wait until `read()` returns what is expected. The section's programs must run meanwhile."""
         deadline_s = time.perf_counter() + DEADLINE_S
         while (found := read()) != expected:
-            for each in self._programs:
+            for each in self._programs.values():
                 assert each.process.poll() is None, f"{each.name} has exited: {each.errors[-2_000:]}"
             assert time.perf_counter() < deadline_s, (
                 f"{what}: expected {expected!r:.2000}, found {found!r:.2000}"
