@@ -101,8 +101,9 @@ sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one
 	@$(BIN)/python -m tests.simulator $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 
 # Everything runs on the newest supported PostgreSQL, and then the source's tests run on the oldest.
-connectors: setup ## Test the connectors against PostgreSQL and S3 servers; needs micromamba (ONLY)
+connectors: setup ## Test the connectors against real databases and S3 servers; needs micromamba (ONLY)
 	tests/connectors/servers.sh
+	tests/connectors/servers.sh mysql
 	$(BIN)/pytest -q tests/connectors/$(ONLY)
 ifeq ($(filter-out postgres,$(ONLY)),)
 	POSTGRES_BIN=.servers/postgresql-oldest/bin WRITE_SECONDS=7 $(BIN)/pytest -q -n 2 --dist worksteal tests/connectors/postgres \

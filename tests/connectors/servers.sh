@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Installs the servers that tests/connectors/ starts, unless they are there already.
 #   servers.sh             the oldest and the newest supported PostgreSQL, PgBouncer and MinIO
-#   servers.sh postgresql  all but MinIO
-# They come from conda-forge into .servers/, except PgBouncer, which is Debian's and needs root.
+#   servers.sh postgresql  all of those but MinIO
+#   servers.sh mysql       MySQL and MariaDB instead
+# They go into .servers/, from conda-forge, or from Debian for MariaDB. PgBouncer is Debian's and needs root.
 set -euo pipefail
 . "$(dirname "$0")/../support/conda_forge.sh"
 
@@ -33,7 +34,37 @@ install_postgresql() { # NAME VERSION
   ln -s "$outside/$1" "$servers/$1"
 }
 
+# The packages are only unpacked, so that no service starts. bin/ gets scripts that find their libraries.
+install_mariadb() {
+  local home=$servers/mariadb program
+  [ -x "$home/bin/mariadbd" ] && return
+  if ! command -v apt-get >/dev/null; then
+    echo "install MariaDB with your system's package manager; its tests look for mariadbd on the PATH" >&2
+    return
+  fi
+  echo "unpacking Debian's MariaDB into .servers/mariadb" >&2
+  rm -rf "$home"
+  mkdir -p "$home/bin"
+  if [ "$(id -u)" = 0 ]; then apt-get -qq update; fi
+  (cd "$home" && apt-get -qq download mariadb-server-core mariadb-client-core libaio1 libnuma1 liburing2)
+  find "$home" -maxdepth 1 -name '*.deb' -exec dpkg -x {} "$home" \; -delete
+  for program in bin/mariadb-install-db sbin/mariadbd; do
+    cat >"$home/bin/${program#*/}" <<SCRIPT
+#!/bin/sh
+usr=\$(cd "\$(dirname "\$0")/../usr" && pwd)
+LD_LIBRARY_PATH=\$usr/lib/$(uname -m)-linux-gnu exec "\$usr/$program" "\$@" --basedir="\$usr"
+SCRIPT
+  done
+  chmod +x "$home"/bin/*
+}
+
 mkdir -p "$servers/bin"
+if [ "${1:-all}" = mysql ]; then
+  # Keep this version equal to the one in docs/guides/connect-mysql.md.
+  from_conda_forge mysql mysqld mysql-server=9.6
+  install_mariadb
+  exit
+fi
 # Keep these versions equal to the ones in docs/guides/connect-postgres.md.
 install_postgresql postgresql 18
 install_postgresql postgresql-oldest 14
