@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from streamctl.commands.defaults import defaults
+from streamctl.commands.prepare.command import prepare
 from streamctl.commands.rebalance.command import rebalance
 from streamctl.commands.set_aside import set_aside
 from streamctl.errors import CommandError, ExitCode
@@ -36,6 +37,7 @@ def cluster() -> None:
 
 
 cluster.add_command(defaults)
+cluster.add_command(prepare)
 cluster.add_command(rebalance)
 cluster.add_command(set_aside)
 

@@ -142,7 +142,7 @@ def add(
     """
     from streamctl.contexts.security import to_store
 
-    _check(name, bootstrap)
+    check_context(name, bootstrap)
     added = Context(name, bootstrap, danger, to_store(invocation.security), _registry_to_store(registry))
     with changing(config_path()) as change:
         known = change.contexts
@@ -152,7 +152,7 @@ def add(
                 "another name or pass --replace"
             )
         known = replace(known, by_name={**known.by_name, name: added})
-        change.contexts = _used(known, name) if is_used else known
+        change.contexts = with_current(known, name) if is_used else known
     if is_used:
         note(f"Context '{name}' is in use.")
     else:
@@ -161,7 +161,7 @@ def add(
         emit(invocation, _fields(change.contexts, change.contexts.by_name[name]))
 
 
-def _check(name: str, bootstrap: str) -> None:
+def check_context(name: str, bootstrap: str) -> None:
     from streamkeep_common.settings.types import AddressList
 
     if not name.isprintable() or not name.strip() or name.startswith("-"):
@@ -174,7 +174,7 @@ def _check(name: str, bootstrap: str) -> None:
         raise click.UsageError(f"{bootstrap!r} is not HOST:PORT,...: {error}") from error
 
 
-def _used(known: Contexts, name: str) -> Contexts:
+def with_current(known: Contexts, name: str) -> Contexts:
     if name == known.current:
         return known
     return replace(known, current=known.find(name).name, previous=known.current)
@@ -192,7 +192,7 @@ def use(invocation: Invocation, /, *, name: str) -> None:
     with changing(config_path()) as change:
         if name == "-" and not change.contexts.previous:
             raise CommandError("there is no previous context", ExitCode.NOT_FOUND)
-        change.contexts = _used(change.contexts, change.contexts.previous if name == "-" else name)
+        change.contexts = with_current(change.contexts, change.contexts.previous if name == "-" else name)
     used = change.contexts.by_name[change.contexts.current]
     note(f"Context '{used.name}' is in use: {used.bootstrap}{', dangerous' if used.danger else ''}.")
     if invocation.is_data:

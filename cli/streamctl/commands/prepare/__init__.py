@@ -1,0 +1,1 @@
+"""`streamctl cluster prepare`: the files that run a secured cluster under systemd."""

@@ -1,0 +1,71 @@
+"""Tells the operator what a prepared folder gives them, and which commands come next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from shlex import quote
+
+from streamctl.commands.prepare.folder import LIFETIME, Folder
+from streamctl.commands.prepare.plan import Plan
+from streamctl.text import counted
+from streamkeep_common.bucket_urls import folder_of
+
+_EXTRAS = {"console": "console", "registry": "registry-server", "gateway": "gateway", "backup": "tier"}
+
+
+def after_preparing(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str]:
+    yield f"Wrote {counted(len(folder.written), 'file')} in {folder.path}. Its context is '{plan.context}'."
+    if before is None:
+        yield f"Keep {folder.path / 'ca.key'} safe and off the servers: it can certify any principal."
+    if len(plan.hosts) == 1:
+        loss = "everything since the last backup" if plan.bucket else "all of it. --bucket adds backups"
+        yield f"With one machine there is one copy of the data. If its disk fails, you lose {loss}."
+    if shared := folder_of(plan.bucket):
+        yield f"{shared} must be on storage that all machines share, and the user streamkeep must own it."
+    for path in folder.kept:
+        yield f"Kept {path}, which differs from the cluster's addresses or options. --update changes it."
+    yield from _expiry_warning(folder)
+    if steps := list(_next_steps(folder, before, plan)):
+        extras = ",".join(["cli", "server", *(_EXTRAS[name] for name in plan.services(1))])
+        yield f"With streamkeep[{extras}] installed in /opt/streamkeep on each machine, run:"
+        yield from (f"  {step}" for step in steps)
+
+
+def after_renewing(folder: Folder) -> Iterator[str]:
+    yield f"Renewed {counted(len(folder.written), 'certificate')} for {LIFETIME.days} days."
+    for path in folder.kept:
+        yield f"Did not renew {path}, because this CA has not issued it."
+    yield from _expiry_warning(folder)
+    yield "Run each machine's install.sh, or copy its certificates to /etc/streamkeep. No restart is needed."
+
+
+def _expiry_warning(folder: Folder) -> Iterator[str]:
+    if (expires := folder.authority.expires) < datetime.now(UTC) + LIFETIME:
+        yield f"The CA expires on {expires:%Y-%m-%d}, and its certificates with it. Change it before then."
+
+
+def _next_steps(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str]:
+    changed = {path.parent for path in folder.written}
+    for number, host in enumerate(plan.hosts, start=1):
+        if folder.machine(number) in changed:
+            yield f"{_script(folder.machine(number) / 'install.sh')} root@{host}"
+    context = f"--context {quote(plan.context)}"
+    known = before.coordinators if before else {}
+    members = " ".join(quote(f"{id_}@{at}") for id_, at in plan.coordinators.items() if id_ not in known)
+    if before is None:
+        yield f"streamctl cluster init {members} {context}"
+    elif members:
+        yield f"streamctl cluster grow {members} {context}"
+        if folder.kept:
+            yield f"streamctl cluster prepare {quote(str(folder.path))} --update"
+    elif before.hosts != plan.hosts:
+        yield f"streamctl cluster rebalance {context}"
+    if plan.needs_provisioning and (before is None or replace(before, hosts=plan.hosts) != plan):
+        yield _script(folder.path / "provision.sh")
+
+
+def _script(path: Path) -> str:
+    return quote(str(path) if len(path.parts) > 1 else f"./{path}")

@@ -1,0 +1,144 @@
+"""A cluster's machines and options, and the units and variables that follow from them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from ipaddress import ip_address
+from typing import Any, Final
+
+from streamkeep_common.bucket_urls import checked_bucket_url, folder_of
+
+QUORUM_SIZE: Final = 3
+"""Machines after this many run only a broker."""
+KEYS_FILE: Final = "tier-keys"
+SETTINGS: Final = "/etc/streamkeep"
+
+_LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"
+_HOST_NAME: Final = re.compile(rf"(?=.{{1,253}}\Z)({_LABEL}\.)*(?!\d+\Z){_LABEL}")
+_INTRODUCTION: Final = (
+    "# What `streamctl cluster prepare` was given. A machine's id is its place in `hosts`.\n"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The contents of cluster.toml. Machines are numbered from 1."""
+
+    context: str = ""
+    hosts: tuple[str, ...] = ()
+    kafka: bool = False
+    console: bool = False
+    registry: bool = False
+    gateway: bool = False
+    bucket: str = ""
+    tier_options: str = ""
+    tier_credentials: str = ""
+    """The brokers' setting of that name."""
+
+    @classmethod
+    def decode(cls, data: Mapping[str, Any]) -> Plan:
+        """Convert the parsed TOML. Raises ValueError."""
+        types = {name: type(value) for name, value in asdict(cls()).items()} | {"hosts": list}
+        for name, value in data.items():
+            if type(value) is not types.get(name):
+                raise ValueError(f"`{name}` is unknown, or its value has the wrong type")
+        return cls(**{**data, "hosts": tuple(checked_host(str(each)) for each in data.get("hosts", ()))})
+
+    def encode(self) -> str:
+        lines = (f"{name} = {json.dumps(it, ensure_ascii=False)}\n" for name, it in asdict(self).items())
+        return _INTRODUCTION + "".join(lines)
+
+    def check(self) -> None:
+        """Raise ValueError unless this describes a cluster that can run."""
+        if not self.hosts:
+            raise ValueError("a new cluster needs the address of one machine, or those of three")
+        if len(set(self.hosts)) < len(self.hosts):
+            raise ValueError("each machine needs an address of its own")
+        if 1 < len(self.hosts) < QUORUM_SIZE:
+            raise ValueError(
+                "a cluster of two machines stops when either of them fails; give it one, or at least three"
+            )
+        if self.bucket and not (folder_of(checked_bucket_url(self.bucket)) or self.tier_credentials):
+            raise ValueError("this bucket needs --tier-credentials: a file with its keys, or `machine`")
+        if not self.tier_options.isprintable() or "'" in self.tier_options:
+            raise ValueError("--tier-options cannot contain single quotes or control characters")
+
+    @property
+    def numbers(self) -> range:
+        return range(1, len(self.hosts) + 1)
+
+    @property
+    def coordinators(self) -> dict[int, str]:
+        return {number: f"{self.address(number)}:7101" for number in self.numbers[:QUORUM_SIZE]}
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(self.coordinators.values())
+
+    @property
+    def needs_provisioning(self) -> bool:
+        return self.console or self.registry or bool(self.bucket)
+
+    def address(self, number: int) -> str:
+        """Return a machine's host as it is written before a port."""
+        host = self.hosts[number - 1]
+        return f"[{host}]" if ":" in host else host
+
+    def registry_url(self, number: int) -> str:
+        return f"https://{self.address(number)}:8081"
+
+    def services(self, number: int) -> list[str]:
+        """Return what a machine runs besides its servers. Each of them has a certificate."""
+        chosen = {
+            "console": self.console,
+            "registry": self.registry,
+            "gateway": self.gateway,
+            "backup": bool(self.bucket),
+        }
+        return [name for name, is_chosen in chosen.items() if is_chosen and number in self.coordinators]
+
+    def units(self, number: int) -> list[str]:
+        names = [*(["coordinator"] if number in self.coordinators else []), "broker", *self.services(number)]
+        timers = ["streamkeep-backup.timer"] if "backup" in names else []
+        return [*(f"streamkeep-{name}.service" for name in names), *timers]
+
+    def variables(self, number: int) -> dict[str, str]:
+        """Return a machine's machine.env. Its settings file and its units are the same as on the others."""
+        found = {
+            "ID": str(number),
+            "ADDRESS": self.address(number),
+            "STREAMKEEP_BROKER_COORDINATORS": self.bootstrap,
+            "STREAMKEEP_BOOTSTRAP": self.bootstrap,
+            "BUCKET": self.bucket,
+            "STREAMKEEP_BROKER_TIER_OPTIONS": self.tier_options,
+            "STREAMKEEP_BROKER_TIER_CREDENTIALS": self.tier_credentials,
+        }
+        if self.kafka:
+            found["STREAMKEEP_BROKER_LISTENERS_KAFKA_PROTOCOL"] = "kafka"
+            found["STREAMKEEP_BROKER_LISTENERS_KAFKA_LISTEN"] = f"{self.address(number)}:9092"
+        if "registry" in self.services(number):
+            flags = (
+                f"--schema-registry {self.registry_url(number)} --schema-registry-ca-file {SETTINGS}/ca.crt"
+            )
+            login = (
+                f"--schema-registry-user console --schema-registry-password-file {SETTINGS}/console.password"
+            )
+            found["GATEWAY_REGISTRY"] = flags if self.gateway else ""
+            found["CONSOLE_REGISTRY"] = f"{flags} {login}" if self.console else ""
+        return {name: value for name, value in found.items() if value}
+
+
+def checked_host(text: str) -> str:
+    """Return an IP address or a host name in its usual spelling. Raises ValueError."""
+    try:
+        address = ip_address(text)
+    except ValueError:
+        if text.isascii() and _HOST_NAME.fullmatch(text.lower()):
+            return text.lower()
+        raise ValueError(f"{text!r} is not an IP address or a host name; give it without a port") from None
+    if address.is_unspecified or address.is_multicast or "%" in text:
+        raise ValueError(f"{text!r} is not an address at which clients can reach a machine")
+    return str(address)
