@@ -18,6 +18,10 @@ DOCUMENT_BEGINS = (b"{", b"[")
 DOCUMENT_NOTE = (
     "the input looks like one document, but each line is sent as a record; --framing whole sends it as one"
 )
+BLANK_NOTE = (
+    "a blank line among the JSON objects is sent as an empty record, which is not JSON, so `streamctl sql` "
+    "needs --on-error null to read it; remove such lines first, as with `grep .`"
+)
 
 
 class Lines(NamedTuple):
@@ -109,6 +113,8 @@ class LineRows:
         self._skip_bad = skip_bad
         self._crlf = crlf
         self.without_separator = 0
+        self._first_value = b""
+        """The start of the first value that is not blank."""
         max_bytes = max_record_bytes - 2 * ENTRY_OVERHEAD_BYTES
         self._reader = LineReader(max_bytes, reason="the limit for a record")
 
@@ -128,14 +134,18 @@ class LineRows:
         columns = split_keys(lines, self._separator)
         self.without_separator += 0 if columns.keys is None else columns.keys.count(None)
         numbers = range(found.first, found.first + len(lines))
-        return Rows(numbers, columns.values, columns.keys, bad=bad, notes=self._notes(found))
+        return Rows(numbers, columns.values, columns.keys, bad=bad, notes=self._notes(found, columns.values))
 
-    def _notes(self, found: Lines) -> list[str]:
+    def _notes(self, found: Lines, values: list[bytes]) -> list[str]:
         notes = [self._reader.text.note] if self._reader.text.note else []
         if self._reader.has_crlf and not self._crlf:
             notes.append(CRLF_NOTE)
         if found.first == 1 and found.lines and found.lines[0].strip() in DOCUMENT_BEGINS:
             notes.append(DOCUMENT_NOTE)
+        self._first_value = self._first_value or next(filter(bytes.strip, values), b"")[:2]
+        is_json = self._first_value in (b'{"', b"{ ", b"{}")
+        if is_json and (not all(found.lines) or (self._reader.has_crlf and b"\r" in found.lines)):
+            notes.append(BLANK_NOTE)
         return notes
 
 

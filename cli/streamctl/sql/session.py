@@ -23,10 +23,17 @@ from streamctl.sql.coercions import Coerced, coercions_of
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import Node, record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
+from streamctl.sql.missing_fields import (
+    missing_field_advice,
+    names_read_as_functions,
+    names_read_in_another_case,
+    unknown_type_advice,
+)
 from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
+from streamkeep.datatypes.oddities import declarable
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.topic_table import (
@@ -213,15 +220,20 @@ class Session:
             return self._first_rows(has_rows=has_rows, as_json=as_json)
         except CommandError as error:
             for names in self._text_candidates(error):
+                notice = self._retry_notice(names, error.__cause__)
                 with suppress(CommandError):
                     result = self._start([*as_text, *names], has_rows=has_rows, as_json=as_json)
-                    cause = error.__cause__
-                    reason = cause.problem if isinstance(cause, ColumnError) else str(cause).splitlines()[0]
-                    self._warnings.append(
-                        f"The query read {', '.join(names)} as text, because of this: {reason}"
-                    )
+                    self._warn(notice)
                     return result
             raise
+
+    def _retry_notice(self, names: list[str], cause: BaseException | None) -> Notice:
+        problem = f"the query read {', '.join(names)} as text, because of this: "
+        if not isinstance(cause, ColumnError):
+            return Notice(problem + str(cause).splitlines()[0].removesuffix("."))
+        fields = fields_of(self._in_views[cause.topic]).values()
+        types = {it.name: str(declarable(it.type)) for it in fields if it.name == cause.field}
+        return Notice(problem + cause.problem, types, needs_nulls=True)
 
     def _text_candidates(self, error: CommandError) -> list[list[str]]:
         """Return the sets of columns with which, as text, a statement may not have had this error."""
@@ -365,7 +377,13 @@ class Session:
             is_lenient = self._table_options.get("on_error") == "null"
             self._bound = with_stored_text(self._database, sql, self._topic_fields, is_lenient=is_lenient)
         self._coerced = coercions_of(self._database, self._bound)
-        return self._database.sql(self._bound)
+        misread = list(names_read_as_functions(self._database, self._bound)) if self._in_views else []
+        for table in self._in_views.values():
+            misread += names_read_in_another_case(self._database, sql, fields_of(table))
+        relation = self._database.sql(self._bound)
+        for notice in misread:
+            self._warn(notice)
+        return relation
 
     def _topic_fields(self, table: Node) -> Fields | None:
         """Return the fields of a table in a syntax tree, if it is a topic that has been opened."""
@@ -523,13 +541,23 @@ class Session:
             is_usage = isinstance(error, duckdb.ParserException | duckdb.BinderException)
             advice = self._advice(error)  # It replaces DuckDB's long list of candidate functions.
             message = "\n".join([str(error).partition("\n")[0], *advice]) if advice else str(error)
+            if self._in_views and (missing := missing_field_advice(str(error))):
+                message = f"{error}\n{notice_text(missing, is_console=self._options.is_restricted)}"
             raise CommandError(message, ExitCode.USAGE if is_usage else ExitCode.FAILED) from error
 
     def _advice(self, error: Exception) -> list[str]:
         """Return the warnings about text that explain an error, as of `avg` of numbers in quotes."""
-        if not isinstance(error, duckdb.BinderException) or "VARCHAR" not in str(error):
+        if not isinstance(error, duckdb.BinderException | duckdb.DataError | duckdb.InvalidInputException):
             return []
-        notices = (notice for uses, notice in self._current_text_uses() if uses.is_mentioned(self._statement))
+        notices = [
+            notice
+            for table in self._in_views.values()
+            for name, details in fields_of(table).items()
+            if TextUses(name, is_code=False).is_mentioned(self._statement)
+            for notice in details.fallbacks or unknown_type_advice(details, str(error))
+        ]
+        if isinstance(error, duckdb.BinderException) and "VARCHAR" in str(error):
+            notices += (it for uses, it in self._current_text_uses() if uses.is_mentioned(self._statement))
         return [notice_text(each, is_console=self._options.is_restricted) for each in notices]
 
 

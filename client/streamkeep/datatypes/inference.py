@@ -38,6 +38,8 @@ as user ids, would produce a huge number of columns.
 _MAX_STRUCT_MEMBERS = 200
 """A nested object with more different field names than this is inferred as text."""
 _LONGEST_SPECIAL_TEXT = 1_000
+_MAX_ODD_TEXTS = 32
+"""After this many different plain strings, a field is taken for text without looking at its other strings."""
 
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NUMBER = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,4})?\s*", re.ASCII)
@@ -82,6 +84,13 @@ _HOLDS = {
     "map": {"object"},
 }
 """The kinds of values that each kind of column holds."""
+_FAMILIES = {
+    **dict.fromkeys(_NUMBERS, "numbers"),
+    **dict.fromkeys(_HOLDS["timestamp"], "times"),
+    **{"time": "times of day", "uuid": "UUIDs", "boolean": "booleans", "bytes": "bytes"},
+    **{"list": "lists", "object": "objects", "too deep": "nested values"},
+}
+"""The kinds of values that can share a column type. All others are "strings"."""
 
 FieldPath = tuple[str, ...]
 """The names of a column and of the members that lead to a part of it. Items have the path of their list."""
@@ -115,6 +124,7 @@ class Shape:
         """The shape of each field of the values that are objects."""
         self._is_basic, self._depth = is_basic, depth
         self._kinds: set[str] = set()
+        self._plain_texts: set[str] = set()
         self._items: Shape | None = None
         self._expected: ColumnType | None = None
         self._scale = self._places = self._whole_digits = 0
@@ -137,11 +147,16 @@ class Shape:
         """Whether a schema or a writer has given the type."""
         return self._expected not in (None, ANY)
 
+    @property
+    def expected(self) -> ColumnType | None:
+        """The type that a schema or a writer has given, which is ANY for a union."""
+        return self._expected
+
     def expect(self, column_type: ColumnType) -> None:
         """Note the type that a schema or a writer gives. Call it before adding the values."""
         self._expected = column_type if self._expected is None else _merged(self._expected, column_type)
         if column_type.kind in ("list", "map"):
-            self._item_shape().expect(column_type.children[-1])
+            self.item_shape().expect(column_type.children[-1])
         for name, each in column_type.members.items():
             if member := self.member(name):
                 member.expect(each)
@@ -194,7 +209,7 @@ class Shape:
                 }
             )
         if column_type.children:
-            item = self._item_shape().with_decimals(column_type.children[-1], choose, path)
+            item = self.item_shape().with_decimals(column_type.children[-1], choose, path)
             return column_type._replace(children=(*column_type.children[:-1], item))
         if column_type.kind != "decimal":
             return column_type
@@ -259,6 +274,49 @@ class Shape:
     def has_placeholders(self) -> bool:
         return "placeholder" in self._kinds
 
+    @property
+    def has_too_many_members(self) -> bool:
+        return len(self.members) > self._max_members()
+
+    def are_member_names(self, names: Collection[str]) -> bool:
+        """Return whether SQL, which ignores case, can address a struct's members by these names."""
+        is_unique = len({*map(str.lower, names)}) == len(names)
+        return 0 < len(names) <= self._max_members() and "" not in names and is_unique
+
+    def _max_members(self) -> int:
+        return MAX_MEMBERS if self.is_known else _MAX_STRUCT_MEMBERS
+
+    # --- odd values ---
+
+    def may_have_oddities(self) -> bool:
+        """Return whether some part may be text only because of a few of its values."""
+        if self._expected == JSON:
+            return False
+        families = set(map(self._family, self._kinds))
+        if self._is_basic:
+            return len(families) > 1 and not families.isdisjoint(("numbers", "booleans"))
+        if len(families) > 1 and self.column_type() == TEXT:
+            return True
+        if "too deep" in self._kinds or (self.members and not self.are_member_names(self.members)):
+            return True
+        return any(each.may_have_oddities() for each in (*self.members.values(), self._items) if each)
+
+    def family_of(self, value: Any) -> str:
+        """Return a name, such as "numbers", for the values that can share a column type with this one."""
+        if isinstance(value, dict | list):
+            return self._family("list" if isinstance(value, list) else "object")
+        alone = Shape()
+        alone.add([value])
+        return self._family(min(alone._kinds))
+
+    def _family(self, kind: str) -> str:
+        expected = (self._expected or ANY).kind
+        if kind in _HOLDS.get(expected.removesuffix("_ns"), ()):
+            return "strings" if expected == "text" else f"values of the type {expected}"
+        return (
+            "numbers" if kind == "non-finite" and self._kinds & _NUMBERS else _FAMILIES.get(kind, "strings")
+        )
+
     # --- sampling ---
 
     def _add_numbers(self, numbers: Iterable[Any]) -> None:
@@ -275,9 +333,14 @@ class Shape:
 
     def _add_texts(self, texts: Iterable[str]) -> None:
         for text in texts:
-            if "text" in self._kinds:
+            if len(self._plain_texts) >= (1 if self._is_basic else _MAX_ODD_TEXTS):
                 return
-            self._kinds.add(self._text_kind(text) if len(text) <= _LONGEST_SPECIAL_TEXT else "text")
+            if text not in self._plain_texts:
+                self._kinds.add(
+                    kind := self._text_kind(text) if len(text) <= _LONGEST_SPECIAL_TEXT else "text"
+                )
+                if kind == "text":
+                    self._plain_texts.add(text[: _LONGEST_SPECIAL_TEXT + 1])
 
     def _text_kind(self, text: str) -> str:
         if _NUMBER.fullmatch(text):
@@ -308,7 +371,7 @@ class Shape:
             return
         self._kinds.add("list" if is_list else "object")
         if is_list or (self._expected and self._expected.kind == "map"):
-            self._item_shape().add(chain.from_iterable(values if is_list else map(dict.values, values)))
+            self.item_shape().add(chain.from_iterable(values if is_list else map(dict.values, values)))
             return
         columns = defaultdict(list)
         for value in values:
@@ -318,7 +381,7 @@ class Shape:
             if member := self.member(name):
                 member.add(items)
 
-    def _item_shape(self) -> Shape:
+    def item_shape(self) -> Shape:
         self._items = self._items or Shape(is_basic=self._is_basic, depth=self._depth + 1)
         return self._items
 
@@ -370,11 +433,11 @@ class Shape:
 
     def _nested_type(self, outer: ColumnType) -> ColumnType | None:
         if outer.kind == "struct":
-            if not _are_member_names(self.members, MAX_MEMBERS if self.is_known else _MAX_STRUCT_MEMBERS):
+            if not self.are_member_names(self.members):
                 return None
             members = {name: exact for name, each in self.members.items() if (exact := each._part_type())}
             return struct_type(members) if len(members) == len(self.members) else None
-        if (item := self._item_shape()._part_type()) is None:
+        if (item := self.item_shape()._part_type()) is None:
             return None
         key = outer.children[0] if outer.kind == "map" else None
         if key is None:
@@ -419,11 +482,6 @@ def is_evident(column_type: ColumnType, values: Iterable[Any]) -> bool:
     if column_type != TEXT:
         return False
     return not any(moment_of(each) or _UUID.fullmatch(each) for each in set(values) if each)
-
-
-def _are_member_names(names: Collection[str], limit: int) -> bool:
-    """Return whether SQL, which ignores case, can address a struct's members by these names."""
-    return 0 < len(names) <= limit and "" not in names and len({*map(str.lower, names)}) == len(names)
 
 
 def _merged(first: ColumnType, second: ColumnType) -> ColumnType:

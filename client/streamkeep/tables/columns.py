@@ -13,7 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from streamkeep.consumer.records import Headers
+from streamkeep.consumer.records import ConsumedBatch, Headers
 from streamkeep.datatypes.arrow_values import arrow_type
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Origin
 from streamkeep.datatypes.declarations import (
@@ -28,6 +28,7 @@ from streamkeep.datatypes.declarations import (
 )
 from streamkeep.datatypes.inference import Shape
 from streamkeep.datatypes.values import decode, encode
+from streamkeep.tables.fallbacks import Fallbacks, is_utf8
 from streamkeep.tables.formats import Formats
 from streamkeep.tables.notices import Lookalike, Notice, completion_notice, lookalikes
 from streamkeep_common.client_log import get_logger
@@ -47,7 +48,8 @@ class Field:
     The type is NULL if the sample had only nulls, and the column is then text. `as_text` is the same field
     as text, if it has a richer type although JSON has its values as strings, arrays or objects.
     `is_stored_text` says that its type was inferred from JSON which `_value` has as text. `notice` is the
-    warning for every read of it. `hint` is another type that Streams has derived for it.
+    warning for every read of it. `hint` is another type that Streams has derived for it. `fallbacks` say
+    which odd records have cost the column its natural type or name, and every read of it warns of them.
     """
 
     name: str
@@ -58,6 +60,7 @@ class Field:
     is_stored_text: bool = False
     notice: Notice | None = None
     hint: ColumnType | None = None
+    fallbacks: tuple[Notice, ...] = ()
 
     @property
     def depends_on_sample(self) -> bool:
@@ -125,6 +128,8 @@ class Sample:
         self._key_type, self._value_type = (self._declared.pop(name, None) for name in ("_key", "_value"))
         if self._value_type not in (None, TEXT, BINARY):
             raise ValueError(f"columns: _value must be text or binary, not {str(self._value_type)!r}")
+        self._is_value_declared = self._value_type is not None
+        self._batches: list[ConsumedBatch] = []
         self._formats = formats or Formats()
         self._values, self._keys = Shape(is_basic=self._formats.is_basic), Shape(depth=1)
         self._texts = Shape(is_basic=True)
@@ -134,6 +139,11 @@ class Sample:
         self._hints: dict[str, ColumnType] = {}
         self._untyped_keys: ColumnType | None = None
         """TEXT or BINARY, once the sample has a key without a schema."""
+
+    def add_batch(self, batch: ConsumedBatch) -> None:
+        """Add records to the sample, and keep them, so that a warning can name an odd one."""
+        self._batches.append(batch)
+        self.add(batch.keys or (), batch.values, batch.headers.values())
 
     def add(
         self, keys: Iterable[bytes | None], values: Iterable[bytes | None], headers: Iterable[Headers] = ()
@@ -162,7 +172,7 @@ class Sample:
             self._hints |= {name: each for name, each in hints.items() if name in self._values.members}
 
     def _add_text(self, value: bytes) -> None:
-        if _is_utf8(value):
+        if is_utf8(value):
             self._texts.add([value.decode()])
         else:
             self._value_type = self._value_type or BINARY
@@ -182,7 +192,7 @@ class Sample:
                 column_type, value = self._formats.key(key)
                 if column_type is not None:
                     self._keys.expect(column_type)
-                elif _is_utf8(value):
+                elif is_utf8(value):
                     value, self._untyped_keys = value.decode(), self._untyped_keys or TEXT
                 else:
                     self._untyped_keys = BINARY
@@ -246,9 +256,29 @@ class Sample:
         metadata = _pandas_metadata({**fields, "_key": key})
         taken = set(map(str.lower, schema.names))
         aliases = {old: names[new] for old, new in renamed.items() if old.lower() not in taken}
-        return Columns(
-            schema.with_metadata(metadata), fields, key, self._value_field(), self._formats, aliases
+        return self._with_fallbacks(
+            Columns(schema.with_metadata(metadata), fields, key, self._value_field(), self._formats, aliases)
         )
+
+    def _with_fallbacks(self, columns: Columns) -> Columns:
+        fallbacks = Fallbacks(self._batches, self._formats)
+        fields, key, value = dict(columns.fields), columns.key, columns.value
+        respelled = fallbacks.of_names({it.name: column for column, it in fields.items()})
+        for column, field in columns.fields.items():
+            if field.origin == "declared":
+                continue
+            notices = list(fallbacks.of_type(field.name, self._values.members[field.name]))
+            # This warning makes the one about comparing the same text needless, but hints depend on that.
+            others = tuple(
+                it for it in field.lookalikes if not notices or field.hint or it.name != field.name
+            )
+            notices += [respelled[field.name]] if field.name in respelled else []
+            fields[column] = replace(field, fallbacks=tuple(notices), lookalikes=others)
+        if key.origin != "declared":
+            key = replace(key, fallbacks=tuple(fallbacks.of_keys(self._keys, key.type)))
+        if value.type == BINARY and not self._is_value_declared:
+            value = replace(value, fallbacks=tuple(fallbacks.of_binary_values()))
+        return replace(columns, fields=fields, key=key, value=value)
 
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:
@@ -292,11 +322,3 @@ def _pandas_metadata(fields: Mapping[str, Field]) -> dict[str, bytes]:
         if (types := nullable.get(field.type.kind))
     ]
     return {"pandas": encode({"index_columns": [], "column_indexes": [], "columns": columns})}
-
-
-def _is_utf8(data: bytes) -> bool:
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        return False
-    return True

@@ -30,6 +30,7 @@ from streamkeep.datatypes.values import decode_leniently, excerpt
 from streamkeep.tables.columns import BINARY, Columns, Field, Sample
 from streamkeep.tables.formats import Formats, Types, as_bytes
 from streamkeep.tables.notices import MAX_NAMED, Notice, missed_notice
+from streamkeep.tables.unsampled import FallbackWatch, position_of
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -50,6 +51,7 @@ _ISO_TYPES = ("date", "timestamp", "local_timestamp")
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
 _UNSUPPORTED_IN_STRUCTS = re.compile(r'["\\\x00-\x1f]')
 _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticError)
+_MAX_DEFERRED_ERRORS = 50_000
 
 
 class ColumnError(ValueError):
@@ -88,11 +90,18 @@ class ColumnError(ValueError):
 class Decoder:
     """Converts batches of records to Arrow. `columns` describes the whole table, and `schema` selects the
     columns to produce. With `is_whole`, the reader expects whole records, so fields that have no column are
-    looked for and reported.
+    looked for and reported. With `skips_replaced`, a record that does not fit is an error only if it is still
+    the last of its key when `finish` is called.
     """
 
     def __init__(
-        self, columns: Columns, schema: pa.Schema, on_error: OnError, *, is_whole: bool = False
+        self,
+        columns: Columns,
+        schema: pa.Schema,
+        on_error: OnError,
+        *,
+        is_whole: bool = False,
+        skips_replaced: bool = False,
     ) -> None:
         self.records_nulled = 0
         """The number of records so far with a field that did not fit its column and was read as null."""
@@ -121,7 +130,10 @@ class Decoder:
         """The first fields that had no column, each with a type for it, and the paths of missed members."""
         self._incomplete: dict[str, str] = {}
         """The declarations that would read the fields whose members were missed."""
-        self._topic = ""
+        self._topic, self._skips_replaced = "", skips_replaced
+        self._deferred: dict[tuple[int, bytes | None], ColumnError] = {}
+        """The errors of the records that are the latest so far, by partition and key."""
+        self._watch = FallbackWatch(columns, schema.names, is_whole=is_whole)
 
     def decode(self, batches: Sequence[Batch]) -> pa.RecordBatch:
         """Return one row for each record. Raises ColumnError, unless `on_error` is "null"."""
@@ -131,7 +143,9 @@ class Decoder:
         arrays = []
         for column in self._schema:
             if field := self._fields.get(column.name):
-                arrays.append(self._array(field, list(map(attrgetter(self._attributes[field.name]), rows))))
+                cells = list(map(attrgetter(self._attributes[field.name]), rows))
+                arrays.append(self._array(field, cells))
+                self._watch.add(field, batches, values, cells, arrays[-1])
             elif column.name == "_key":
                 arrays.append(self._key_array(keys_of(batches)))
             elif column.name == "_value":
@@ -139,13 +153,21 @@ class Decoder:
             else:
                 items = chain.from_iterable(map(_METADATA[column.name], batches))
                 arrays.append(pa.array(list(items), column.type))
-        if self._errors:
+        if self._skips_replaced and self._on_error == "raise":
+            self._defer_errors(batches)
+        elif self._errors:
             self._report(batches)
         return pa.record_batch(arrays, schema=self._schema)
+
+    def finish(self) -> None:
+        """Raise ColumnError if the last record of some key did not fit."""
+        if self._deferred:
+            raise next(iter(self._deferred.values()))
 
     def notices(self) -> list[Notice]:
         """Return the warnings about the rows so far, such as values read as null and fields left out."""
         notices = [field.notice for field in self._fields.values() if field.notice]
+        notices += self._watch.notices()
         if self.records_nulled and self.first_error:
             notices.append(
                 Notice(
@@ -257,14 +279,24 @@ class Decoder:
             return JSON
         return _holding(value, exact=False) if type(value) in (int, Decimal) else type_of(value)
 
+    def _defer_errors(self, batches: Sequence[Batch]) -> None:
+        if not self._errors and not self._deferred:
+            return
+        records = (
+            (it.partition, *each) for it in batches for each in zip(keys_of([it]), it.values, strict=True)
+        )
+        for row, (partition, key, value) in enumerate(records):
+            self._deferred.pop((partition, key), None)
+            if row in self._errors and key is not None and value is not None:
+                self._deferred[partition, key] = self._error(batches, row)
+        if len(self._deferred) > _MAX_DEFERRED_ERRORS:
+            self.finish()
+
+    def _error(self, batches: Sequence[Batch], row: int) -> ColumnError:
+        return ColumnError(*position_of(batches, row), *self._errors[row])
+
     def _report(self, batches: Sequence[Batch]) -> None:
-        row = min(self._errors)
-        details = self._errors[row]
-        for batch in batches:
-            if row < len(batch):
-                error = ColumnError(batch.topic, batch.partition, batch.offsets[row], *details)
-                break
-            row -= len(batch)
+        error = self._error(batches, min(self._errors))
         if self._on_error == "raise":
             raise error
         self.first_error = self.first_error or error
@@ -285,6 +317,10 @@ def _holding(number: Any, *, exact: bool) -> ColumnType:
 
 def _reason(field: str, value: Any, wanted: ColumnType | str, error: Exception) -> str:
     shown = excerpt(value[:100].decode(errors="backslashreplace") if isinstance(value, bytes) else value)
+    if not field and not value.strip():
+        return (
+            f"the value is empty, as from a blank line in a producer's input, and cannot be read as {wanted}"
+        )
     if not field:
         return f"the value {shown} cannot be read as {wanted} ({error})"
     if wanted == NULL:
@@ -332,7 +368,7 @@ def to_arrow(
     sample = Sample(columns, Formats(types))
     raw = [_serialized(batch) for batch in ([batches] if isinstance(batches, ConsumedBatch) else batches)]
     for batch in raw:
-        sample.add(batch.keys or (), batch.values, batch.headers.values())
+        sample.add_batch(batch)
     inferred = sample.columns()
     decoder = Decoder(inferred, inferred.schema, on_error, is_whole=True)
     result = decoder.decode(raw)

@@ -55,8 +55,9 @@ class TopicTable:
     too, and `_value` as "text" or "binary". `key_serializer` and `value_serializer` decode what is not JSON.
 
     A record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null. A read
-    warns of such values, of fields that the sample missed, and of records behind an open transaction. It
-    passes each warning to `on_notice` as a `Notice`, possibly in another thread, or else logs it.
+    warns of such values, of columns whose type an odd record has changed, of fields that the sample missed,
+    and of records behind an open transaction. It passes each warning to `on_notice` as a `Notice`, possibly
+    in another thread, or else logs it.
 
     The table covers `partitions` (default: all) from the first record at or after `since`, and stops before
     the first record at or after `until`. Both take a datetime with a time zone, a timedelta before now, or
@@ -188,6 +189,7 @@ class TopicTable:
         self._topic_id = info.topic_id
         is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in info.settings)
         self._is_latest = is_compacted if latest is None else latest
+        self._is_compacted = is_compacted
         self._may_lose_values = is_compacted and until is None
         return _chosen(self._topic, len(info.partitions), partitions)
 
@@ -281,7 +283,9 @@ class TopicTable:
         `is_whole` says whether the reader expects whole records. By default, the columns decide that.
         """
         is_whole = _are_whole_records(self._columns, schema) if is_whole is None else is_whole
-        decoder = Decoder(self._columns, schema, self._on_error, is_whole=is_whole)
+        # Whether a read fails must not depend on whether the cleaner has removed a replaced record yet.
+        skips = is_latest and self._is_compacted
+        decoder = Decoder(self._columns, schema, self._on_error, is_whole=is_whole, skips_replaced=skips)
         self._unreported.add(decoder)
         reads_on = is_latest and self._may_lose_values
         try:
@@ -297,6 +301,7 @@ class TopicTable:
                     self._warn_of_transactions(_pruned(client, now, predicate), withheld)
                     later = {each: range(self._ranges[each].stop, now[each].stop) for each in now}
                     yield from self._decode(client, _pruned(client, later, predicate), decoder)
+            decoder.finish()
         except Exception as error:
             self._failure = error
             raise
@@ -432,7 +437,7 @@ def report_unfinished(table: TopicTable) -> None:
 
 def _filled(sample: Sample, batches: list[ConsumedBatch]) -> Sample:
     for batch in batches:
-        sample.add(batch.keys or (), batch.values, batch.headers.values())
+        sample.add_batch(batch)
     return sample
 
 
