@@ -5,6 +5,7 @@ import pytest
 from streamkeep.blocking import Client
 from streamkeep.testing import Cluster
 from tests.support.schema_registry import MockRegistry
+from tests.support.typed_tables.drift import DRIFTS, check_drift
 from tests.support.typed_tables.properties import QUERY_ROUTES, World, check_queries, check_routes
 from tests.support.typed_tables.routes_in import REGISTRY_ROUTES, ROUTES_IN
 
@@ -31,3 +32,9 @@ def test_a_query_gives_the_answer_of_the_original_table_or_a_warning(world, rout
     for seed in range(2):
         check_queries(world, seed, route, queries=4)
     assert world.outcomes[route, "query", "warned" if route == "text" else "equal"]
+
+
+@pytest.mark.parametrize("drift", DRIFTS)
+def test_a_query_on_a_drifting_topic_gives_duckdbs_answer_or_names_the_column(world, drift):
+    for seed in range(3):
+        check_drift(world, seed, drift)

@@ -1,7 +1,7 @@
 """Random tables take every route into a topic and out of it, and random queries are compared with
-DuckDB's answers on the original table.
+DuckDB's answers on the original table, and on the JSON lines of topics that have a few odd records.
 
-    python -m tests.trials.column_types [--examples 2000] [--seed 0] [--only routes|queries]
+    python -m tests.trials.column_types [--examples 2000] [--seed 0] [--only routes|queries|drift]
 
 An example's seed also chooses its route, so `--seed N --examples 1` repeats it.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import tempfile
 import traceback
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,10 +19,15 @@ from streamkeep.blocking import Client
 from streamkeep.testing import Cluster
 from tests.connectors.postgres_server import PostgresServer
 from tests.support.schema_registry import MockRegistry
+from tests.support.typed_tables.drift import DRIFTS, check_drift
 from tests.support.typed_tables.properties import QUERY_ROUTES, World, check_queries, check_routes
 from tests.support.typed_tables.routes_in import ROUTES_IN
 
-PROPERTIES = {"routes": (check_routes, [*ROUTES_IN]), "queries": (check_queries, [*ROUTES_IN, *QUERY_ROUTES])}
+PROPERTIES = {
+    "routes": (check_routes, [*ROUTES_IN]),
+    "queries": (check_queries, [*ROUTES_IN, *QUERY_ROUTES]),
+    "drift": (check_drift, [*DRIFTS, "odd value", "odd value"]),
+}
 
 
 def run(world: World, name: str, seeds: range) -> int:
@@ -51,10 +57,10 @@ def main() -> int:
         Cluster() as cluster,
         Client(cluster.bootstrap) as client,
         MockRegistry() as registry,
-        PostgresServer() as postgres,
+        nullcontext() if arguments.only == "drift" else PostgresServer() as postgres,
         tempfile.TemporaryDirectory() as folder,
     ):
-        world = World(cluster, client, registry, Path(folder), postgres.create_database())
+        world = World(cluster, client, registry, Path(folder), postgres and postgres.create_database())
         failures = sum(
             run(world, name, seeds) for name in ([arguments.only] if arguments.only else PROPERTIES)
         )
