@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from streamkeep.connect.notices import Notices
 from streamkeep.connect.policy import UNRESTRICTED, Policy
-from streamkeep.connect.records import Record
+from streamkeep.connect.records import Partition, Record
 
 if TYPE_CHECKING:
     from streamkeep._cluster.client import Client
@@ -65,3 +65,5 @@ class Context:
     adds one, and `await notices.withdraw(subject)` removes it. During `check`, they are only logged."""
     transforms: Sequence[Callable[[Record], Any]] = ()
     """The connector's transforms. The runtime applies them."""
+    partition: Partition | None = None
+    """During a Sink's `write`: the partition that the records come from, even if a transform renamed it."""

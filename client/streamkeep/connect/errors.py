@@ -28,7 +28,8 @@ class Unavailable(Exception):
 
 
 class TooSlow(Unavailable):
-    """Raised by a sink whose write was rolled back because it took too long. It then gets fewer records."""
+    """Raised by a sink whose write had no effect because it was too slow or too large. It then gets fewer
+    records."""
 
 
 class Refused(Exception):

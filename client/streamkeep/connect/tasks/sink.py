@@ -281,7 +281,13 @@ class SinkRun:
             await commit_plan()  # Otherwise a crash before the next commit would look like a restore.
             buffer.recoveries = recoveries
         if plan.layout == self._layout:
-            await self._writer.write(span, buffer.take(span), commit_plan)
+            try:
+                await self._writer.write(span, buffer.take(span), commit_plan)
+            except Exception:
+                # Otherwise every retry would repeat the parts before the one that keeps failing.
+                if self._writer.written_end > span.start:
+                    await self._commit(buffer, self._writer.written_end, self._metadata)
+                raise
         else:
             factory = await _with_layout(self._runtime, self._factory, plan.layout)
             async with aclosing(

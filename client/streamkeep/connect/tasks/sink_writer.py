@@ -47,6 +47,8 @@ class SinkWriter:
         self._limit = BatchLimit()
         self._encoded: object = None
         self._decoder: SchemaDecoder | None = None
+        self.written_end = 0
+        """The offset up to which a plain Sink has taken the current range, which may be written in parts."""
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
@@ -61,6 +63,7 @@ class SinkWriter:
     async def write(
         self, span: Range, originals: Sequence[Record], commit_plan: Callable[[], Awaitable[None]]
     ) -> None:
+        self.written_end = span.start
         records, bad = await self._transformed(originals)
         await self._send_to_dead_letters(bad)
         bisector = Bisector(self._call, partial(self._reject, originals), self._recover, self._limit.allows)
@@ -106,10 +109,14 @@ class SinkWriter:
     async def _call(self, span: Range, records: Sequence[Record]) -> None:
         if isinstance(self.sink, TransactionalSink):
             await self._write_range(span, records)
-        elif records and isinstance(self.sink, PlannedSink):
-            self._encoded = await self.sink.encode(span, records)
-        elif records:
-            await self.sink.write(records)
+        elif isinstance(self.sink, PlannedSink):
+            if records:
+                self._encoded = await self.sink.encode(span, records)
+        else:
+            if records:
+                self._progress.context.partition = span.partition
+                await self.sink.write(records)
+            self.written_end = span.end
 
     async def _write_range(self, span: Range, records: Sequence[Record]) -> None:
         context = self._progress.context
